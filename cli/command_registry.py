@@ -1,11 +1,14 @@
-"""A file here is a command: `thaiyyal-node dead-letters` is dead_letters.py, which is loaded when it is used. It has
+"""Discovers the commands, and imports each one only when it is used.
 
-    a docstring   its help; the first sentence stands in the list of all commands
-    SECTION       where in that list: one of SECTIONS
-    ORDER         its place in the section; without it the command comes last
-    command       what runs: a command or a group of click
+Every module in a group's `commands` folder is one command. For example, `thaiyyal-node dead-letters` is
+`cli/dead_letters/commands/dead_letters.py`. The module defines:
 
-The list is made from the text of the files: `--help` and completion load none of them.
+    a docstring   its help; the first sentence appears in the list of commands
+    SECTION       its heading in that list, one of SECTIONS
+    ORDER         its position in the section; the default is last
+    command       the click command or group
+
+The list is built by parsing the source files, so `--help` and shell completion import none of them.
 """
 
 from __future__ import annotations
@@ -34,12 +37,12 @@ SECTIONS: Final = (
 
 
 def command_names() -> list[str]:
-    """Of all commands, as they are typed."""
+    """Return the names of all commands, as users type them."""
     return sorted(_command_paths())
 
 
 def load_command(name: str) -> click.Command | None:
-    """The command; None for a name that is none."""
+    """Import and return a command, or return None if there is no such command."""
     if name not in command_names():
         return None
     module = import_module("cli." + _command_paths()[name].removesuffix(".py").replace("/", "."))
@@ -52,7 +55,7 @@ def load_command(name: str) -> click.Command | None:
 
 @cache
 def commands_by_section() -> dict[str, dict[str, click.Command]]:
-    """By section and name, in the order of the help: commands that have their help and nothing to run."""
+    """Return placeholder commands that have only help text, by section and name, in display order."""
     found = []
     for name in command_names():
         path = _command_paths()[name]

@@ -1,4 +1,4 @@
-"""The group of commands, and the one place where errors become a line and an exit status."""
+"""The CLI's entry point and root command group. All errors become a message and an exit status here."""
 
 from __future__ import annotations
 
@@ -33,24 +33,23 @@ _CLIENT_ONLY: Final = ("cancel", "get", "history", "list", "logs", "run", "signa
 
 
 class HelpFormatter(click.HelpFormatter):
-    """What stands between backquotes stays on one line: it may be copied."""
+    """A help formatter that never wraps text in backticks, so that it can be copied."""
 
     def write_text(self, text: str) -> None:
-        """As click."""
+        """Write a paragraph without wrapping its code spans."""
         super().write_text(_protect_code_spans(text))
 
     def write_dl(self, rows: Iterable[tuple[str, str]], col_max: int = 30, col_spacing: int = 2) -> None:
-        """As click."""
+        """Write a definition list without wrapping its code spans."""
         super().write_dl([(name, _protect_code_spans(text)) for name, text in rows], col_max, col_spacing)
 
     def getvalue(self) -> str:
-        """As click, with the command as it is called."""
+        """Return the help text, with the program name that the user invoked."""
         return with_program_name(super().getvalue().translate(_FROM_NONBREAKING))
 
 
-_TO_NONBREAKING: Final = str.maketrans(
-    " \n-", "\u00a0\u00a0\u2011"
-)  # click breaks lines at the first, and not at the second
+# click does not wrap at non-breaking spaces and hyphens.
+_TO_NONBREAKING: Final = str.maketrans(" \n-", "\u00a0\u00a0\u2011")
 _FROM_NONBREAKING: Final = str.maketrans("\u00a0\u2011", " -")
 click.Context.formatter_class = HelpFormatter
 
@@ -60,27 +59,27 @@ def _protect_code_spans(text: str) -> str:
 
 
 class _OutputClosed(Exception):
-    """Nobody reads standard output any more."""
+    """The process that was reading standard output has closed it."""
 
 
 class LazyCommandGroup(click.Group):
-    """Commands in sections, each loaded when it is asked for."""
+    """The root group, which lists commands in sections and imports each one on demand."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As click; what was typed is kept for commands that say how to go on."""
+        """Parse the arguments, and save them for commands that suggest a follow-up command."""
         ctx.meta[ARGUMENTS_KEY] = tuple(args)
         return super().parse_args(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """In the order of the help."""
+        """Return the command names in the order that `--help` shows them."""
         return [name for section in commands_by_section().values() for name in section]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """As click."""
+        """Import and return the command, or return None if it does not exist."""
         return load_command(cmd_name)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """As click, but no command is loaded."""
+        """Complete command names without importing any command."""
         from click.shell_completion import CompletionItem
 
         found = [
@@ -94,7 +93,7 @@ class LazyCommandGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """As click, with a suggestion for a name that is nearly right."""
+        """Resolve a command name, and suggest the closest one for a typo."""
         import difflib
 
         name = args[0]
@@ -105,8 +104,10 @@ class LazyCommandGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """As click, which would turn a reader that left (head, less) into a failure. Errors are told here, where it is
-        known which node was asked."""
+        """Run the command and report its errors while the context still knows which node was called.
+
+        A closed pipe (`head`, `less`) is passed on as `_OutputClosed`, because click would treat it as a failure.
+        """
         try:
             return super().invoke(ctx)
         except BrokenPipeError:
@@ -117,7 +118,7 @@ class LazyCommandGroup(click.Group):
             return _report_client_error(error)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The sections, one after the other."""
+        """List the commands by section."""
         for title, section in commands_by_section().items():
             if section:
                 with formatter.section(title):
@@ -161,9 +162,9 @@ def commands() -> None:
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Entry point of `thaiyyal-node` and of `python -m cli.main`; ends the process with an exit status."""
+    """Run the CLI and exit. This is the entry point of `thaiyyal-node` and `python -m cli.main`."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
-        if getattr(sys, name) is None:  # started with it closed
+        if getattr(sys, name) is None:  # The stream was closed at startup.
             setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - until the process ends
     install_encoding_fallback()
     try:
@@ -178,12 +179,12 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 
 def _discard_stdout() -> None:
-    """Point stdout elsewhere, so that the interpreter's last flush is quiet."""
+    """Redirect standard output to the null device, so that the interpreter's final flush cannot fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
 def _report_output_error(error: OSError) -> int:
-    """A full disk behind `> FILE`, mostly. Raises what is something else."""
+    """Report a failure to write the output, usually a full disk with `> FILE`. Re-raise any other error."""
     if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO) or error.filename is not None:
         raise error
     _discard_stdout()
@@ -226,14 +227,14 @@ def _run(arguments: Sequence[str] | None) -> int:
 
 
 def _report_client_error(error: Exception) -> int:
-    """The client's errors as one clear line; anything else is a fault of ours and keeps its traceback."""
+    """Print a client error and return its exit status. Any other exception is a bug, and keeps its traceback."""
     from thaiyyal._transport.endpoints import CaUnreadable, ConsistencyUnknown
     from thaiyyal.client import AnswerLost, ApiError, NotDone, Unreachable, Untrusted, WaitsForAgreement
 
     if isinstance(error, UnicodeEncodeError) and "surrogates" in error.reason:
         click.echo("Error: an argument or a variable holds bytes that are not UTF-8 text", err=True)
         return exits.USAGE
-    if isinstance(error, ValueError) and str(error).startswith("Out of range float"):  # as json.dumps says it
+    if isinstance(error, ValueError) and str(error).startswith("Out of range float"):  # From `json.dumps`.
         click.echo(
             "Error: a number in what was given is beyond 1.8e308, the biggest that JSON can have here; in a workflow "
             "`thaiyyal-node validate FILE` names its place",

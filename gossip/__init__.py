@@ -1,14 +1,19 @@
-"""SWIM membership with Lifeguard's extensions: who is in the cluster, who is alive, what each one offers.
+"""Cluster membership, failure detection and node metadata, using SWIM with the Lifeguard extensions.
 
-Read `core.py` first: `Membership` is the whole protocol, without I/O. `table.py` has its rule book,
-`probing.py` its failure detector, `rival.py` the check for a taken id, `suspicion.py`, `awareness.py` and
-`spread.py` its arithmetic, `broadcast.py` and `order.py` its two queues,
-`messages.py` and `effects.py` its words. Around it: `udp.py` (`Gossip`, the asyncio shell), `stream.py` (one
-request, one answer over TCP), `seal.py` (AES-256-GCM packets), `seeds.py` (joining), `meta.py` (what a node
-tells about itself), `settings.py` (every knob and bound), `codec.py` (stream messages on the wire).
+Read `core.py` first. Its `Membership` class is the whole protocol, without I/O.
 
-What is not here: any decision on what a dead member means. Gossip says who is believed to live; leases and
-fencing decide what a late result is worth. Nothing here imports another package of ours.
+- `table.py`: the member table and its state transitions.
+- `prober.py`, `probe_order.py`, `remote_probes.py`, `distance.py`: the failure detector.
+- `suspicion.py`, `awareness.py`: suspicion timeouts and local health.
+- `broadcast.py`, `dissemination.py`: the queue of updates, and how often they are sent.
+- `id_conflict.py`: detects another process with the same node id.
+- `messages.py`, `codec.py`, `effects.py`: the wire format, and the core's output.
+- `udp.py`: `Gossip`, the asyncio driver. It uses `stream.py` (TCP requests), `encryption.py` (AES-256-GCM),
+  `dual_stack.py` (sockets) and `seeds.py` (joining).
+- `meta.py`: the metadata that a node advertises. `settings.py`: all settings and limits.
+
+Gossip only reports which members appear to be alive, and does not act on a failure. Leases and fencing decide whether a
+late result is accepted. This package imports no other package of the project.
 """
 
 from gossip.core import Membership

@@ -1,21 +1,21 @@
-"""Local health: how much a member distrusts its own view (Lifeguard, section IV-A: LHA-Probe).
+"""The local health score (Lifeguard, section IV-A: LHA-Probe).
 
-A member whose own probes fail, whose relays do not even send nacks, or who has to refute, is probably the
-slow one. It then probes less often, which gives late acks time to count.
+A member is probably slow itself if its probes fail, if it receives no nacks from its relays, or if it has to refute
+suspicions. It then probes less often, which gives late acks time to arrive.
 """
 
 from __future__ import annotations
 
 
 def failed_probe_delta(*, nacks_wanted: int, nacks_received: int) -> int:
-    """Score change for a failed probe: the nacks that are missing; 1 when no relay could send any."""
+    """Return the score change for a failed probe: the number of missing nacks, or 1 if none were expected."""
     if nacks_wanted == 0:
         return 1
     return max(0, nacks_wanted - nacks_received)
 
 
 class Awareness:
-    """The score, `0 <= score <= score_max - 1`. 0 is healthy."""
+    """Tracks the local health score, from 0 (healthy) to `score_max - 1`."""
 
     __slots__ = ("_score_max", "score")
 
@@ -24,9 +24,9 @@ class Awareness:
         self.score = 0
 
     def apply(self, delta: int) -> None:
-        """Add and clamp."""
+        """Add `delta` to the score, clamped to its range."""
         self.score = min(self._score_max - 1, max(0, self.score + delta))
 
     def probe_period_s(self, period_s: float) -> float:
-        """T · (score + 1)."""
+        """Return the probe period scaled by the health score."""
         return period_s * (self.score + 1)

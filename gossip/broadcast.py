@@ -1,6 +1,6 @@
-"""Updates waiting to be piggybacked (SWIM, section 4.1): fewest sends first, the newest first among equals.
+"""The queue of updates to piggyback on outgoing packets (SWIM, section 4.1).
 
-One update per member: a newer claim about a member replaces the waiting one, which is outdated.
+The least-sent update goes first, and the newest on a tie. A new update about a member replaces the queued one.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from gossip.messages import NodeId, Update, size_of
 
 
 class BroadcastQueue:
-    """Owner of the waiting updates. `len(queue) <= waiting_max`; `peak` is the highest length seen.
+    """A priority queue of at most `waiting_max` updates. `peak` is its highest length so far.
 
-    When full, the update sent most often, of those the oldest, is dropped and counted.
+    When it is full, the most-sent update (the oldest on a tie) is dropped and counted.
     """
 
     __slots__ = ("_order", "_serial", "_waiting", "_waiting_max", "dropped", "peak")
@@ -22,7 +22,7 @@ class BroadcastQueue:
     def __init__(self, waiting_max: int) -> None:
         self._waiting_max = waiting_max
         self._serial = 0
-        # (sends, -serial, member), sorted: what is to be sent next comes first.
+        # Sorted (sends, -serial, member) keys. The next update to send is first.
         self._order: list[tuple[int, int, NodeId]] = []
         self._waiting: dict[NodeId, tuple[tuple[int, int, NodeId], Update, int]] = {}
         self.peak = 0
@@ -39,7 +39,7 @@ class BroadcastQueue:
             yield self._waiting[member][1]
 
     def put(self, update: Update) -> None:
-        """Queue with a fresh count of sends, instead of what waited about the same member."""
+        """Queue `update` with a send count of zero, replacing any update about the same member."""
         self.drop(update.member)
         if len(self._order) >= self._waiting_max:
             del self._waiting[self._order.pop()[2]]
@@ -49,14 +49,16 @@ class BroadcastQueue:
         self.peak = max(self.peak, len(self._order))
 
     def drop(self, member: NodeId) -> None:
-        """Forget what waits about `member`, if anything does."""
+        """Remove the queued update about `member`, if there is one."""
         waiting = self._waiting.pop(member, None)
         if waiting is not None:
             self._unlink(waiting[0])
 
     def take(self, bytes_max: int, sends_max: int) -> list[Update]:
-        """Updates for one packet, `bytes_max` at most in all. Each is counted as sent once and leaves the
-        queue with its `sends_max`-th send."""
+        """Return the updates for one packet, up to `bytes_max` in total.
+
+        Each one's send count is incremented. An update leaves the queue after `sends_max` sends.
+        """
         taken: list[tuple[int, int, NodeId]] = []
         left = bytes_max
         for key in self._order:

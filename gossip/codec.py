@@ -1,4 +1,4 @@
-"""Stream messages between the core's form and the wire's: a `TableHeard` travels as a `messages.Table`."""
+"""Encodes and decodes stream messages, converting between `TableSync` and its wire form, `WireTable`."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from gossip.table import EMPTY, MemberSnapshot
 
 
 def encode(message: Request | Response) -> bytes:
-    """Plaintext of a stream request or answer."""
+    """Encode a stream request or response as unencrypted bytes."""
     return encode_stream(_to_table(message) if isinstance(message, TableSync) else message)
 
 
 def decode(plain: bytes) -> Request | Response:
-    """Inverse of `encode`. Raises Malformed."""
+    """Decode a stream request or response. Raises `MalformedGossipMessage`."""
     message: StreamMessage = decode_stream(plain)
     return _from_table(message) if isinstance(message, WireTable) else message
 

@@ -1,11 +1,11 @@
-"""Membership under SWIM with Lifeguard's extensions: the pure core.
+"""The SWIM membership protocol with the Lifeguard extensions, without I/O.
 
-Events and time in, effects out. Nothing here reads a clock, a socket or a global source of chance; equal
-state, equal input and an equal `rng` give equal output. Times are seconds of the caller's monotonic clock
-and never travel.
+The core turns events and time into effects. It uses no clock, socket or global random generator, so it is deterministic
+for a given `rng`. Times are seconds on the caller's monotonic clock, and are never sent to peers.
 
-Read `handle`, then `_claim` and `_become`: every change of a row goes through them.
-SWIM = Das, Gupta, Motivala 2002. Lifeguard = Dadgar, Phillips, Currey 2018.
+Read `handle` first, then `_update_member`, which every change to a member's row goes through.
+
+Sources: SWIM (Das, Gupta, Motivala 2002) and Lifeguard (Dadgar, Phillips, Currey 2018).
 """
 
 from __future__ import annotations
@@ -80,14 +80,15 @@ from gossip.table import (
 UNKNOWN, ALIVE, SUSPECT, DEAD, LEFT = State
 NEVER = math.inf
 _NODE_ID_FIELDS = ("source", "accuser", "member")
-"""Where messages name who speaks, and who is spoken of."""
+"""The message fields that identify the sender or the subject of a message."""
 
 
 class Membership:
-    """Member table of one node under SWIM. The only code that changes a member's state.
+    """Runs SWIM for one node. It is the only code that changes the state of a member.
 
-    Until `established` it claims nothing: it answers, and learns. `establish` ends that (a first node), or
-    the first answer to a `open_exchange()` does (a join), unless a live process has our id already.
+    Until it is `established`, the node responds and learns, but announces nothing. The first node of a cluster calls
+    `establish`. A joining node is established by the first response to `open_exchange()`, unless a live process already
+    has its id.
     """
 
     __slots__ = (
@@ -129,7 +130,11 @@ class Membership:
         base: SharedMemberRows = EMPTY,
         place_of: RegionOf | None = None,
     ) -> None:
-        """`instance` is a random number of this process. `place_of`: see `distance.py`. Raises MetaTooLarge."""
+        """Create the core. Raises `MetaTooLarge`.
+
+        `instance` is a random number that identifies this process. `place_of` maps metadata to a region (see
+        `distance.py`).
+        """
         _check_meta_size(meta, settings)
         self.node_id = node_id
         self.established = False
@@ -162,14 +167,14 @@ class Membership:
         self._leaving = False
         self._suspicions: dict[NodeId, Suspicion] = {}
         self._suspicion_heap: list[tuple[float, NodeId]] = []  # may hold outdated entries
-        self._tombstones: dict[NodeId, float] = {}  # since when
+        self._tombstones: dict[NodeId, float] = {}  # creation time of each tombstone
         self._excluded: set[NodeId] = set()
         self._exchanges_open = 0
-        self._exchange_digest = 0  # of the table, when an exchange was due last
-        self._unchanged_exchanges = 0  # how many were due since that has changed
+        self._exchange_digest = 0  # table digest at the last scheduled exchange
+        self._unchanged_exchanges = 0  # scheduled exchanges since the digest changed
         self._gossip_at = self._exchange_at = self._rejoin_at = self._reap_at = NEVER
 
-    # What may be read.
+    # Read-only accessors.
 
     @property
     def me(self) -> Member:
@@ -185,7 +190,7 @@ class Membership:
 
     @property
     def has_spread(self) -> bool:
-        """Nothing of ours waits to be told: after `leave`, the moment to close."""
+        """Whether this node's own update has been disseminated. After `leave`, it is then safe to close."""
         return self.node_id not in self._queue or self._table.live_count == (0 if self._leaving else 1)
 
     @property
@@ -194,12 +199,12 @@ class Membership:
 
     @property
     def digest(self) -> int:
-        """Equal for equal live rows."""
+        """A hash of the live rows, used to compare tables."""
         return self._table.digest
 
     @property
     def totals(self) -> GossipCounters:
-        """The running totals. To be read only."""
+        """The cumulative counters. Callers must not modify them."""
         return self._counters
 
     @property
@@ -211,11 +216,11 @@ class Membership:
         return self._table.get(node_id)
 
     def round_trip_s(self, node_id: NodeId) -> float | None:
-        """To a member that stands elsewhere, once a probe of it was answered."""
+        """Return the round-trip time to a member in another region, or None until it has been measured."""
         return self._distance.round_trip_s(node_id)
 
     def members(self, now: float) -> MemberSnapshot:
-        """All rows, tombstones included."""
+        """Return a snapshot of all rows, including tombstones."""
         return self._table.snapshot({node_id: now - since for node_id, since in self._tombstones.items()})
 
     def stats(self) -> MembershipStats:
@@ -233,15 +238,15 @@ class Membership:
         )
 
     def suspicion(self, node_id: NodeId) -> Suspicion | None:
-        """The open suspicion of a member. To be read only."""
+        """Return the active suspicion of a member, if any. Callers must not modify it."""
         return self._suspicions.get(node_id)
 
     def waiting_updates(self) -> list[Update]:
-        """Updates waiting to be spread, the next one first."""
+        """Return the queued updates in sending order."""
         return list(self._queue)
 
     def next_deadline(self) -> float | None:
-        """When `on_tick` is next worth calling; None when nothing is due ever."""
+        """Return the time at which `on_tick` should next be called, or None if no timer is pending."""
         prober = self._prober
         first = min(
             prober.probe_at,
@@ -260,7 +265,7 @@ class Membership:
     # Events.
 
     def handle(self, now: float, message: Event, source: Address | None = None) -> list[Effect]:
-        """Take one message in. `source` is where a datagram came from; None for streams."""
+        """Process one message, and return its effects. `source` is the peer's address, if known."""
         effects: list[Effect] = []
         if self._excluded and self._involves_excluded(message):
             self._counters.outsiders += 1
@@ -269,7 +274,7 @@ class Membership:
         return effects
 
     def on_tick(self, now: float) -> list[Effect]:
-        """Do what is due: probes, suspicions that ran out, gossip, exchanges, forgetting."""
+        """Run the work that is due: probes, suspicion timeouts, gossip, exchanges and tombstone expiry."""
         effects: list[Effect] = []
         deadline = self.next_deadline()
         if deadline is None or now < deadline:
@@ -296,7 +301,7 @@ class Membership:
         return effects
 
     def establish(self, now: float) -> list[Effect]:
-        """Announce ourselves and start to probe. Without effect when done already."""
+        """Announce this node and start probing. Does nothing if it is already established."""
         effects: list[Effect] = []
         if not self.established:
             self._establish(now, effects)
@@ -305,7 +310,7 @@ class Membership:
     def announce(
         self, now: float, *, meta: bytes | None = None, address: Address | None = None
     ) -> list[Effect]:
-        """Spread new metadata or a new address of ours, under a new incarnation. Raises MetaTooLarge."""
+        """Announce this node's new metadata or address under a new incarnation. Raises `MetaTooLarge`."""
         me = self.me
         meta = me.meta if meta is None else meta
         _check_meta_size(meta, self._settings)
@@ -316,7 +321,7 @@ class Membership:
         return effects
 
     def leave(self, now: float) -> list[Effect]:
-        """Say that we go. Keep the core running until `has_spread`."""
+        """Announce that this node is leaving. Keep the core running until `has_spread` is true."""
         effects: list[Effect] = []
         if self._leaving:
             return effects
@@ -331,8 +336,10 @@ class Membership:
         return effects
 
     def exclude(self, now: float, node_id: NodeId) -> list[Effect]:
-        """Somebody has decided that this node is no member any more: nothing counts from now on that it says, or that
-        is said of it. Each member has to be told so by itself: nothing is spread."""
+        """Treat a node as removed from the cluster, and ignore all future messages from or about it.
+
+        The exclusion is not gossiped, so it must be applied on every member.
+        """
         effects: list[Effect] = []
         if node_id == self.node_id or node_id in self._excluded:
             return effects
@@ -344,14 +351,17 @@ class Membership:
         return effects
 
     def probe_soon(self, now: float, node_id: NodeId) -> list[Effect]:
-        """The owner has lost touch with this member: it is the next to be probed."""
+        """Probe this member next, because the application has lost contact with it."""
         effects: list[Effect] = []
         self._prober.probe_soon(now, node_id, effects)
         return effects
 
     def on_reconnected(self, now: float, node_id: NodeId) -> list[Effect]:
-        """The owner is in touch with this member again. If it stands elsewhere and is held dead or suspect, a cut has
-        ended: it hears that at once, and the two sides need not wait for a call by chance."""
+        """Handle the application regaining contact with a member.
+
+        If the member is in another region and is considered dead or suspect, a partition has healed. It is contacted
+        immediately, so that the two sides need not wait for a random rejoin attempt.
+        """
         effects: list[Effect] = []
         row = self._table.get(node_id)
         if (
@@ -368,14 +378,14 @@ class Membership:
         return effects
 
     def is_excluded(self, node_id: NodeId) -> bool:
-        """Was it shut out? Then a request of its by stream is not to be handled, for it would have an answer."""
+        """Return whether the node was excluded. Its stream requests get no response, so do not `handle` them."""
         return node_id in self._excluded
 
     def _involves_excluded(self, message: Event) -> bool:
         return any(getattr(message, field, None) in self._excluded for field in _NODE_ID_FIELDS)
 
     def open_exchange(self) -> Compare:
-        """The request that starts an exchange, or a join; its answer or its failure is to be handled."""
+        """Return the request that starts an exchange or a join. Pass its response or failure to `handle`."""
         self._exchanges_open += 1
         self._counters.exchanges += 1
         return Compare(self.node_id, self._instance, self._table.digest)
@@ -417,7 +427,7 @@ class Membership:
     def _on_stream_ping(
         self, now: float, m: StreamPing, source: Address | None, effects: list[Effect]
     ) -> None:
-        # Asked of somebody else: answer nevertheless with our own name, the asker then sees the mistake.
+        # Respond with our own id even if the ping was for another node, so that the sender sees the mismatch.
         if m.target != self.node_id:
             self._counters.misaddressed += 1
         effects.append(SendStreamResponse(StreamAck(m.seq, self.node_id, self._instance)))
@@ -427,23 +437,28 @@ class Membership:
             self._on_conflict_ack(now, m.seq, m.source, m.instance, effects)
 
     def _compensate_for_stall(self, by_s: float) -> None:
-        """We did not run for `by_s` (paused, swapped, blocked). What we did not hear meanwhile says nothing
-        about others, so every judgement gets that time added. Not in the papers: a process that was paused
-        finds all its deadlines past, and would accuse and bury before it reads what waits in its socket."""
+        """Extend probe and suspicion deadlines by `by_s`, the time for which this process was stalled.
+
+        This is not in the papers. A paused, swapped or blocked process finds all its deadlines expired. It would
+        otherwise declare members suspect or dead before reading the packets in its socket.
+        """
         self._counters.stalls += 1
         self._prober.compensate_for_stall(by_s)
         for suspicion in self._suspicions.values():
             suspicion.delay(by_s)
         self._suspicion_heap = [(deadline + by_s, node_id) for deadline, node_id in self._suspicion_heap]
 
-    # Claims.
+    # Membership updates.
 
     def _on_alive(self, now: float, m: Alive, source: Address | None, effects: list[Effect]) -> None:
         self._apply_alive(now, m, effects)
 
     def _apply_alive(self, now: float, m: Alive, effects: list[Effect]) -> None:
-        """State and description are two claims: an `Alive` that an accusation overtook still tells where the
-        accused is. An `Alive` that wins is the newer description as well (`version <= incarnation`)."""
+        """Apply an `Alive` update, merging the state and the description (address and metadata) separately.
+
+        An `Alive` that an accusation has superseded can still update the description. One that wins on state always has
+        the newer description too, because `version <= incarnation`.
+        """
         if m.member == self.node_id:
             self._apply_alive_about_self(now, m, effects)
             return
@@ -459,7 +474,7 @@ class Membership:
         else:
             return
         self._update_member(now, current, row, effects)
-        if row.state is ALIVE:  # else the accusation is what must spread
+        if row.state is ALIVE:  # otherwise keep gossiping the accusation
             self._enqueue(now, m)
 
     def _on_suspect(self, now: float, m: Suspect, source: Address | None, effects: list[Effect]) -> None:
@@ -468,14 +483,15 @@ class Membership:
     def _apply_suspect(
         self, now: float, m: Suspect, effects: list[Effect], *, reported_dead: bool = False
     ) -> bool:
-        """Accuse, or count a confirmation. `buried`: somebody holds the member dead already."""
+        """Start or confirm a suspicion, and return whether the update was new.
+
+        `reported_dead` means that a peer already considers the member dead.
+        """
         if m.member == self.node_id:
             self._refute(now, m.incarnation, effects)
             return False
         current = self._table.get(m.member)
-        if (
-            current is None or not current.address.host
-        ):  # nobody, or a tombstone of which no more was ever heard
+        if current is None or not current.address.host:  # unknown, or a tombstone without an address
             return False
         if supersedes(current, SUSPECT, m.incarnation):
             row = msgspec.structs.replace(current, state=SUSPECT, incarnation=m.incarnation)
@@ -556,7 +572,7 @@ class Membership:
         if not supersedes(current, state, incarnation) or (current is None and self._is_full()):
             return False
         known = described or current
-        if known is None:  # nothing but a tombstone: where it was is not known
+        if known is None:  # a bare tombstone, with no known address
             row = Member(node_id, state, incarnation, Address("", 0), b"", 0, 0)
         else:
             row = msgspec.structs.replace(known, state=state, incarnation=incarnation)
@@ -564,7 +580,7 @@ class Membership:
         return True
 
     def _update_member(self, now: float, current: Member | None, row: Member, effects: list[Effect]) -> None:
-        """Change one row, and all that hangs on it: suspicion, tombstone, probe list, events."""
+        """Store a changed row, update its suspicion, tombstone and probe order, and emit the events."""
         node_id, state = row.node_id, row.state
         before = UNKNOWN if current is None else current.state
         self._table.put(row)
@@ -615,13 +631,13 @@ class Membership:
     def _reap_period_s(self) -> float:
         return min(60.0, self._settings.tombstone_s / 8)
 
-    # Claims about ourselves.
+    # Updates about this node.
 
     def _refute(self, now: float, incarnation: int, effects: list[Effect]) -> None:
-        """Answer an accusation with a higher incarnation (SWIM, section 4.2)."""
+        """Refute an accusation by announcing a higher incarnation (SWIM, section 4.2)."""
         if self._leaving or incarnation < self.me.incarnation:
             return
-        if self.established:  # else it is about an earlier process of ours
+        if self.established:  # otherwise it concerns a previous run of this node
             self._counters.refutations += 1
             self._prober.awareness.apply(1)
         me = self.me
@@ -638,10 +654,10 @@ class Membership:
             self._enqueue(now, Alive(self.node_id, incarnation, address, meta, self._instance))
 
     def _apply_alive_about_self(self, now: float, m: Alive, effects: list[Effect]) -> None:
-        """An echo, an earlier life of ours, or somebody else under our id."""
+        """Handle an `Alive` with our id. It is an echo, a previous run of this node, or an id conflict."""
         if m.instance == self._instance or m.incarnation < self.me.incarnation or self._leaving:
             return
-        if m.address == self.me.address:  # nobody else can be bound to it: an earlier life
+        if m.address == self.me.address:  # only a previous run can have had our address
             self._refute(now, m.incarnation, effects)
         else:
             self._start_conflict_check(now, m.address, m.incarnation, effects)
@@ -649,12 +665,12 @@ class Membership:
     def _start_conflict_check(
         self, now: float, address: Address, incarnation: int, effects: list[Effect]
     ) -> None:
-        """Find out whether a process that lives has our id."""
+        """Start checking whether a live process at `address` has our node id."""
         seq = self._prober.next_seq()
         self._conflict_check.open(now, address, incarnation=incarnation, seq=seq, effects=effects)
 
     def _advance_conflict_check(self, now: float, effects: list[Effect]) -> None:
-        if self._conflict_check.advance(now, effects):  # silent: the address is an old one of ours
+        if self._conflict_check.advance(now, effects):  # no response, so it is our old address
             self._refute(now, self._conflict_check.incarnation, effects)
             if not self.established:
                 self._establish(now, effects)
@@ -681,7 +697,8 @@ class Membership:
         targets = self._table.pick(
             self._rng, self._settings.gossip_fanout, lambda node_id: self._is_gossip_target(now, node_id)
         )
-        if not targets:  # alone; whoever comes gets the whole table, and its coming starts the gossip again
+        # No peers. A joining node receives the whole table, and its arrival restarts the gossip.
+        if not targets:
             self._gossip_at = NEVER
         for node_id in targets:
             row = self._table.get(node_id)
@@ -700,7 +717,7 @@ class Membership:
         return bool(row.address.host) and now - self._tombstones[node_id] < self._settings.gossip_to_dead_s
 
     def _enqueue(self, now: float, update: Update) -> None:
-        if not self.established:  # a newcomer is told what everybody knows
+        if not self.established:  # a joining node learns only what the others already know
             return
         self._queue.put(update)
         if self._gossip_at == NEVER:
@@ -730,7 +747,7 @@ class Membership:
             self._request_compare(row.address, effects)
 
     def _attempt_rejoin(self, now: float, effects: list[Effect]) -> None:
-        """Call a dead member or the seeds: they may be the other side of a partition that has ended."""
+        """Randomly contact a dead member or the seeds, in case a partition has healed."""
         pause_s = self._settings.rejoin_period_s * (0.8 + 0.4 * self._rng.random())
         self._rejoin_at = self._aligned_deadline(now, pause_s)
         live = self._table.live_count
@@ -744,7 +761,7 @@ class Membership:
             effects.append(ContactSeeds())
 
     def _aligned_deadline(self, now: float, pause_s: float) -> float:
-        """About so much later, with a probe."""
+        """Return a time about `pause_s` from now, aligned with the probe schedule."""
         at = self._settings.align_to_phase(now + pause_s, self._settings.rest_periods)
         return at if at > now else now + pause_s
 
@@ -774,10 +791,10 @@ class Membership:
     def _on_request_failed(
         self, now: float, m: StreamRequestFailed, source: Address | None, effects: list[Effect]
     ) -> None:
-        if isinstance(m.request, StreamPing):  # its probe ends by its own deadline
+        if isinstance(m.request, StreamPing):  # the probe has its own timeout
             return
         self._exchanges_open = max(0, self._exchanges_open - 1)
-        self._unchanged_exchanges = 0  # the next one is not left out
+        self._unchanged_exchanges = 0  # do not skip the next exchange
         self._counters.exchanges_failed += 1
 
     def _on_table(self, now: float, m: TableSync, source: Address | None, effects: list[Effect]) -> None:
@@ -806,13 +823,13 @@ class Membership:
             return
         effects.append(SendStreamResponse(PushAck(self.node_id, self._instance)))
         pusher = m.snapshot.get(m.source)
-        if pusher is not None and not self.established:  # somebody is there: join through it, now
+        if pusher is not None and not self.established:  # a peer is reachable, so join through it
             self._request_compare(pusher.address, effects)
 
     def _join_through(
         self, now: float, member: NodeId, instance: int, address: Address | None, effects: list[Effect]
     ) -> None:
-        """A member answered: announce ourselves, unless our id is taken or that is being found out."""
+        """Complete the join after a member's response, unless an id conflict exists or is being checked."""
         if member == self.node_id:
             if instance != self._instance and address is not None:
                 self._start_conflict_check(now, address, self.me.incarnation, effects)
@@ -832,8 +849,11 @@ class Membership:
         self._enqueue(now, Alive(me.node_id, me.incarnation, me.address, me.meta, me.instance))
 
     def _merge(self, now: float, remote: MemberSnapshot, effects: list[Effect]) -> None:
-        """Take in the rows of another table. They are hearsay: an accusation among them counts for nobody's
-        confirmation, and one held dead there is only suspected here, so that it can refute (memberlist)."""
+        """Merge the rows of a peer's table into ours.
+
+        The rows are second-hand, so a suspect row does not count as a confirmation. As in memberlist, a live member
+        that the peer considers dead only becomes suspect, so that it can refute.
+        """
         for node_id in remote.candidates(self._table):
             row = remote.get(node_id)
             if row is None or node_id in self._excluded:
@@ -861,7 +881,7 @@ class Membership:
             self._apply_alive_about_self(now, claim, effects)
 
     def _merge_tombstone(self, now: float, row: Member, age_s: float, effects: list[Effect]) -> None:
-        """A tombstone keeps its age on the way, or members would tell each other of the dead for ever."""
+        """Merge a tombstone and preserve its age. Otherwise members would pass tombstones around forever."""
         if age_s >= self._settings.tombstone_s:
             return
         current = self._table.get(row.node_id)
@@ -874,7 +894,7 @@ class Membership:
                 self._enqueue(now, Left(row.node_id, row.incarnation))
 
     def _rows_to_push(self, now: float, theirs: MemberSnapshot) -> MemberSnapshot:
-        """Our rows that would change their table."""
+        """Return our rows that would change the peer's table."""
         rows: dict[NodeId, Member | None] = {}
         for node_id in theirs.candidates(self._table):
             mine = self._table.get(node_id)
@@ -889,7 +909,7 @@ class Membership:
         return MemberSnapshot(EMPTY, rows, ages)
 
     def _shared_rows(self, now: float) -> MemberSnapshot:
-        """The whole table; before we are established, without ourselves."""
+        """Return the table to send to a peer. It omits this node until it is established."""
         snapshot = self.members(now)
         return snapshot if self.established else snapshot.without(self.node_id)
 
@@ -912,7 +932,7 @@ class Membership:
         )
 
     def check_invariants(self) -> None:
-        """Compare every fact that is kept twice. For tests; O(members)."""
+        """Assert that all redundant state is consistent. Used by tests; O(members)."""
         self._table.check_invariants()
         rows = {row.node_id: row for row in self.members(0.0)}
         assert {n for n, row in rows.items() if row.state is SUSPECT} == set(self._suspicions)
@@ -943,7 +963,7 @@ class Membership:
 
 
 def _alive_message_for(row: Member) -> Alive:
-    """What the member itself said last, as far as the row's holder knows."""
+    """Rebuild the member's last known `Alive` announcement from its row."""
     return Alive(row.node_id, row.version, row.address, row.meta, row.instance)
 
 

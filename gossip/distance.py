@@ -1,8 +1,10 @@
-"""How far members are, and how long a probe of one has to wait. Nothing here reads a clock.
+"""Estimates the round-trip times to other regions, so that probes wait long enough.
 
-The owner says which members stand in the same place. Those of our own are near whatever is measured: a neighbour that
-answers slowly is ill, not distant. For the others the round trips of answered probes count, as TCP has it (RFC 6298).
-A member that was never measured is as far as its place, and a place that was never measured is taken to be very far.
+The application defines each member's region. Members of the local region get no extra time, because a slow neighbour is
+unhealthy, not distant. For the others, probe round trips are smoothed as in TCP (RFC 6298).
+
+An unmeasured member uses its region's estimate, and an unmeasured region is assumed to be very distant. This module
+reads no clock.
 """
 
 from __future__ import annotations
@@ -14,13 +16,13 @@ from gossip.messages import Member, NodeId
 from gossip.settings import GossipSettings
 
 RegionOf = Callable[[bytes], str]
-"""Where a member stands, by its metadata."""
+"""A function that returns a member's region from its metadata."""
 regions_max: Final = 64
-"""Places whose distance is remembered; the members of further ones are measured all the same."""
+"""The limit on regions with a shared estimate. Members of further regions are still measured individually."""
 
 
 class _RoundTrip:
-    """Smoothed, with its mean deviation."""
+    """A smoothed round-trip time and its mean deviation."""
 
     __slots__ = ("deviation_s", "least_s", "smooth_s")
 
@@ -35,12 +37,12 @@ class _RoundTrip:
 
 
 class DistanceTracker:
-    """What one member has learned of the ways to the others."""
+    """Tracks the region and the round-trip time of each member outside the local region."""
 
     __slots__ = ("_by_member", "_by_region", "_local_region", "_place_of", "_remote_regions", "_settings")
 
     def __init__(self, settings: GossipSettings, place_of: RegionOf | None, meta: bytes) -> None:
-        """`meta`: our own; the place that it names stays. Without `place_of` everybody is near."""
+        """Fix the local region from this node's `meta`. Without `place_of`, all members are local."""
         self._settings = settings
         self._place_of = place_of
         self._local_region = "" if place_of is None else place_of(meta)
@@ -50,16 +52,16 @@ class DistanceTracker:
 
     @property
     def is_multi_region(self) -> bool:
-        """Is any member far?"""
+        """Whether any known member is in another region."""
         return bool(self._remote_regions)
 
     def remote_region(self, node_id: NodeId) -> str | None:
-        """Where a far member stands; None for a near one."""
+        """Return the member's region, or None if it is in the local region."""
         return self._remote_regions.get(node_id)
 
     def update_member(self, row: Member) -> None:
-        """A member has become known, or says something else of itself."""
-        if self._place_of is None or not row.address.host:  # a bare tombstone says nothing
+        """Record the region of a member that is new or whose metadata has changed."""
+        if self._place_of is None or not row.address.host:  # a bare tombstone has no metadata
             return
         region = self._place_of(row.meta)
         if region != self._remote_regions.get(row.node_id):
@@ -72,7 +74,7 @@ class DistanceTracker:
         self._by_member.pop(node_id, None)
 
     def record_round_trip(self, node_id: NodeId, took_s: float) -> None:
-        """It has answered a ping of ours, directly."""
+        """Record the round-trip time of a direct ping."""
         region = self._remote_regions.get(node_id)
         if region is None:
             return
@@ -86,12 +88,12 @@ class DistanceTracker:
             self._by_region[region] = _RoundTrip(took_s)
 
     def round_trip_s(self, node_id: NodeId) -> float | None:
-        """Near the least of the last ones, if it is far and was measured."""
+        """Return roughly the lowest recent round-trip time, or None for a local or unmeasured member."""
         found = self._by_member.get(node_id)
         return None if found is None else found.least_s
 
     def latency_allowance_s(self, node_id: NodeId) -> float:
-        """What a round trip to it may take for the distance alone; 0.0 when it is near."""
+        """Return the extra time to allow for a round trip to the member, or 0.0 if it is local."""
         region = self._remote_regions.get(node_id)
         if region is None:
             return 0.0

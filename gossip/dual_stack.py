@@ -1,8 +1,8 @@
-"""Sockets for `::`, which means every address of this machine, IPv4 and IPv6.
+"""Binds sockets for `::`, which means all IPv4 and IPv6 addresses of this machine.
 
-One socket could take both, and would show IPv4 addresses as `::ffff:192.0.2.1`: whoever compares them, or asks whether
-one is this machine's own, would be wrong. So there is a socket for each, on one port. A machine without IPv6 has the
-other one alone. `0.0.0.0` means IPv4 only, as everywhere.
+A single dual-stack socket would report IPv4 peers as `::ffff:192.0.2.1`, which breaks address comparisons and checks
+for local addresses. Each family therefore gets its own socket on the same port. A machine without IPv6 gets only the
+IPv4 socket. As usual, `0.0.0.0` means IPv4 only.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ import ipaddress
 import socket
 from typing import Final
 
-IPV4: Final = "0.0.0.0"  # noqa: S104 - a name for it
+IPV4: Final = "0.0.0.0"  # noqa: S104 - only a constant
 _TRIES: Final = 16
 _FAMILY_UNAVAILABLE_ERRORS: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.EPROTONOSUPPORT)
 
 
 def is_dual_stack_wildcard(host: str) -> bool:
-    """Is this `::`, however it is written?"""
+    """Return whether `host` is `::`, in any notation."""
     try:
         return ipaddress.ip_address(host) == ipaddress.IPv6Address("::")
     except ValueError:
@@ -26,12 +26,13 @@ def is_dual_stack_wildcard(host: str) -> bool:
 
 
 def bind_dual_stack(kind: socket.SocketKind, port: int) -> list[socket.socket]:
-    """Bound sockets on one port, that of IPv4 first; port 0 takes a free one. Raises OSError."""
+    """Return one bound socket per address family, IPv4 first. Port 0 picks a free port. Raises `OSError`."""
     for last in reversed(range(_TRIES)):
         try:
             return _bind_both(kind, port)
         except OSError as error:
-            if port or not last or error.errno != errno.EADDRINUSE:  # else one was free for IPv4 only
+            # retry if the port was free only for IPv4
+            if port or not last or error.errno != errno.EADDRINUSE:
                 raise
     raise AssertionError("the last try returns or raises")
 
@@ -75,6 +76,6 @@ def _bind(family: socket.AddressFamily, kind: socket.SocketKind, host: str, port
 
 
 def close_all(sockets: list[socket.socket]) -> None:
-    """Of a start that failed."""
+    """Close the sockets after a failed start."""
     for bound in sockets:
         bound.close()

@@ -1,7 +1,8 @@
-"""What the core asks its shell to do, and what it tells the node. Nothing here goes on the wire as it is.
+"""The core's output: I/O for the driver to perform, and events for the application.
 
-Effects are performed in the order in which they come. An `Ask` ends in exactly one event to the core: the
-answer (`StreamAck`, `InSync`, `TableHeard`, `Taken`) or `AskFailed`.
+None of these types is sent on the wire directly. Effects must be performed in order. Each `SendStreamRequest` results
+in exactly one event for the core: the response (`StreamAck`, `InSync`, `TableSync` or `PushAck`), or
+`StreamRequestFailed`.
 """
 
 from __future__ import annotations
@@ -24,8 +25,10 @@ from gossip.table import MemberChange, MemberSnapshot
 
 
 class TableSync(Struct, frozen=True, gc=False):
-    """`messages.Table` inside the process: the codec turns one into the other. With `push`, it holds the
-    rows that the receiver seems to lack and is answered by `Taken`."""
+    """The in-memory form of `messages.WireTable`. `codec.py` converts between the two.
+
+    With `push`, it is a request with the rows that the receiver seems to lack, and the response is `PushAck`.
+    """
 
     source: NodeId
     instance: int
@@ -38,7 +41,7 @@ Response = StreamAck | InSync | TableSync | PushAck
 
 
 class StreamRequestFailed(Struct, frozen=True, gc=False):
-    """Event: the stream failed or timed out; whether the request was acted on is not known."""
+    """Reports that a stream request failed or timed out. The peer may or may not have processed it."""
 
     request: Request
 
@@ -47,28 +50,27 @@ Event = DatagramMessage | Request | Response | StreamRequestFailed
 
 
 class SendDatagram(Struct, frozen=True, gc=False):
-    """One datagram to `address`; may be lost."""
+    """Sends one datagram to `address`. It may be lost."""
 
     address: Address
     messages: tuple[DatagramMessage | Update, ...]
 
 
 class SendStreamRequest(Struct, frozen=True, gc=False):
-    """Open a stream to `address`, send the request, feed the answer to `handle`."""
+    """Sends a request to `address` over a stream. The driver passes the response to `handle`."""
 
     address: Address
     request: Request
 
 
 class SendStreamResponse(Struct, frozen=True, gc=False):
-    """Answer the stream request that is being handled. At most one per request."""
+    """Responds to the stream request that is being handled. There is at most one per request."""
 
     response: Response
 
 
 class MemberEvent(Struct, frozen=True, gc=False):
-    """What happened to a member, for the node. `order` rises by event, hence strictly per member;
-    `member` is the row right after the change."""
+    """Reports a change to a member. `order` increases with every event, and `member` is the updated row."""
 
     order: int
     change: MemberChange
@@ -76,21 +78,21 @@ class MemberEvent(Struct, frozen=True, gc=False):
 
 
 class Established(Struct, frozen=True, gc=False):
-    """We have announced ourselves: the join is done."""
+    """Reports that this node has announced itself, which completes the join."""
 
 
 class ContactSeeds(Struct, frozen=True, gc=False):
-    """Send `Membership.open_exchange()` to those seeds that are no live members (rejoin after a partition)."""
+    """Sends `Membership.open_exchange()` to the seeds that are not live members, to heal a partition."""
 
 
 class StreamOnly(Struct, frozen=True, gc=False):
-    """`member` answered by stream and not by datagram: something drops UDP."""
+    """Reports that `member` responded by stream but not by datagram, which suggests that UDP is blocked."""
 
     member: Member
 
 
 class IdConflictDetected(Struct, frozen=True, gc=False):
-    """Another live process has our id. `fatal` when we are the newcomer, who must not start."""
+    """Reports another live process with our id. It is `fatal` if this node is joining and must not start."""
 
     node_id: NodeId
     ours: Address

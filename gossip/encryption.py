@@ -1,13 +1,16 @@
-"""Sealed packets: AES-256-GCM under a keyring, with the cluster and the protocol version authenticated.
+"""Packet encryption with AES-256-GCM and a keyring. The cluster id and protocol version are authenticated.
 
-Layout: magic 2 | version 1 | cluster hint 4 | key hint 4 | session 8 | counter 4 | ciphertext | tag 16.
-The nonce is session and counter: a session is random per process and used by one `Seal`, a counter value is
-used once (NIST SP 800-38D, 8.2.1). Everything before the ciphertext, and the full cluster id, is associated
-data. Hints only tell *why* a packet is foreign; what decides is the tag.
+The layout, with sizes in bytes:
 
-Replays are dropped by a sliding window per session. A receiver that has just started, or has forgotten a
-session because `sessions_max` others were heard since, takes an old recording once; the core is indifferent
-to it, since claims are ordered by incarnation and acks by sequence number.
+    magic 2 | version 1 | cluster hint 4 | key hint 4 | session 8 | counter 4 | ciphertext | tag 16
+
+The nonce is the session plus the counter. A session is random per process and belongs to one `PacketCipher`, which uses
+each counter value once (NIST SP 800-38D, 8.2.1). The header and the full cluster id are associated data. The hints
+explain why a packet is rejected, but only the tag authenticates it.
+
+A sliding window per session drops replays. A receiver accepts a replayed packet once if it has just started, or if
+`sessions_max` newer sessions have evicted the window. This is harmless, because the core orders updates by incarnation
+and matches acks by sequence number.
 """
 
 from __future__ import annotations
@@ -31,29 +34,32 @@ KEY_BYTES = 32
 _COUNTER_MAX = 2**32 - 1
 
 REASONS = ("oversized", "garbage", "version", "cluster", "key", "forged", "replayed")
-"""Why packets are dropped: too long; not of our form; other protocol version; other cluster; sealed with a
-key that is not in the ring; the tag does not fit; seen before, or too old to tell."""
+"""The reasons for dropping a packet.
+
+In order: too long, wrong format, another protocol version, another cluster, a key that is not in the keyring, an
+invalid tag, and a counter that was already seen or is too old to check.
+"""
 
 
 class CounterExhausted(GossipError):
-    """2**32 packets were sealed in one session: make a new `Seal` with a new session."""
+    """A session has encrypted 2**32 packets. Create a new `PacketCipher` with a new session."""
 
     code = "gossip_counter_exhausted"
 
 
 class Keyring:
-    """Keys of the cluster: the first seals, all open. Owner of the keys; the shell shares one with `Seal`.
+    """The cluster's gossip keys. The first (primary) key encrypts, and any key can decrypt.
 
-    Rotation without losing a member: `install` the new key everywhere, `use` it everywhere, then `remove`
-    the old one. `len(keyring) <= keys_max`; a further key is refused.
+    The keyring is shared with the `PacketCipher`. To rotate keys without losing a member, `install` the new key
+    everywhere, `use` it everywhere, and then `remove` the old one. Keys beyond `keys_max` are rejected.
     """
 
     __slots__ = ("_keys", "keys_max")
 
     def __init__(self, keys: Iterable[bytes], *, keys_max: int = 8) -> None:
-        """Keys of 32 bytes, the sealing one first. Raises SettingsInvalid."""
+        """Create a keyring from 32-byte keys, with the primary key first. Raises `SettingsInvalid`."""
         self.keys_max = keys_max
-        self._keys: dict[bytes, AESGCM] = {}  # by hint; the first one seals
+        self._keys: dict[bytes, AESGCM] = {}  # by key hint; the primary key is first
         for key in keys:
             self.install(key)
         if not self._keys:
@@ -63,32 +69,32 @@ class Keyring:
         return len(self._keys)
 
     def install(self, key: bytes) -> None:
-        """Open packets sealed with `key` too. Raises SettingsInvalid."""
+        """Add `key` for decryption. Raises `SettingsInvalid`."""
         hint = _key_hint(key)
         if hint not in self._keys and len(self._keys) >= self.keys_max:
             raise SettingsInvalid(f"the keyring holds {self.keys_max} keys already; remove an old one first")
         self._keys.setdefault(hint, AESGCM(key))
 
     def use(self, key: bytes) -> None:
-        """Seal with `key` from now on. Raises SettingsInvalid when it is not installed."""
+        """Make `key` the primary key. Raises `SettingsInvalid` if it is not installed."""
         hint = _key_hint(key)
         if hint not in self._keys:
             raise SettingsInvalid("the key to use is not installed; install it on all members first")
         self._keys = {hint: self._keys.pop(hint), **self._keys}
 
     def remove(self, key: bytes) -> None:
-        """Open packets sealed with `key` no more. Raises SettingsInvalid for the key in use."""
+        """Stop accepting packets encrypted with `key`. Raises `SettingsInvalid` for the primary key."""
         hint = _key_hint(key)
         if hint == self.primary()[0]:
             raise SettingsInvalid("the key in use cannot be removed; use another one first")
         self._keys.pop(hint, None)
 
     def replace(self, keys: Sequence[bytes]) -> None:
-        """Have these and no others, the sealing one first. Raises SettingsInvalid, and then nothing has changed."""
+        """Replace all keys, with the primary key first. On `SettingsInvalid`, the keyring is unchanged."""
         self._keys = Keyring(keys, keys_max=self.keys_max)._keys
 
     def primary(self) -> tuple[bytes, AESGCM]:
-        """Hint and cipher of the key in use."""
+        """Return the hint and the cipher of the primary key."""
         return next(iter(self._keys.items()))
 
     def find(self, hint: bytes) -> AESGCM | None:
@@ -96,15 +102,18 @@ class Keyring:
 
 
 class PacketCipher:
-    """Seals and opens the packets of one process. Not thread-safe; one per `session`, never two."""
+    """Encrypts and decrypts one process's packets. Not thread-safe. Two instances must never share a `session`."""
 
     __slots__ = ("_cluster", "_cluster_hint", "_counter", "_keyring", "_session", "_sessions", "sessions_max")
 
     def __init__(
         self, keyring: Keyring, cluster_id: str, *, session: bytes, sessions_max: int = 32_768
     ) -> None:
-        """`session`: 8 random bytes of this process. `sessions_max`: replay windows kept, twice the members;
-        when full, the one heard longest ago is dropped."""
+        """Create a cipher for `session`, which is 8 random bytes chosen by this process.
+
+        `sessions_max` limits the replay windows, and defaults to twice the member limit. The least recently used window
+        is evicted.
+        """
         if len(session) != SESSION_BYTES:
             raise SettingsInvalid(f"a session has {SESSION_BYTES} bytes, not {len(session)}")
         self._keyring = keyring
@@ -116,7 +125,7 @@ class PacketCipher:
         self.sessions_max = sessions_max
 
     def encrypt(self, plain: bytes) -> bytes:
-        """`plain` in a packet, OVERHEAD_BYTES longer. Raises CounterExhausted."""
+        """Encrypt `plain` into a packet that is `OVERHEAD_BYTES` longer. Raises `CounterExhausted`."""
         if self._counter >= _COUNTER_MAX:
             raise CounterExhausted("2**32 packets were sealed in this session; restart the node")
         self._counter += 1
@@ -126,8 +135,10 @@ class PacketCipher:
         return header + cipher.encrypt(nonce, plain, header + self._cluster)
 
     def decrypt(self, packet: bytes, *, bytes_max: int) -> bytes:
-        """The plaintext of a packet of this cluster that was not opened before. Raises Rejected, and then
-        nothing has changed."""
+        """Authenticate a packet, and return its plaintext.
+
+        An invalid, foreign or replayed packet raises `PacketRejected` and has no effect.
+        """
         if len(packet) > bytes_max:
             raise PacketRejected("oversized")
         if len(packet) < OVERHEAD_BYTES or packet[:2] != _MAGIC:
@@ -160,10 +171,10 @@ class PacketCipher:
 
 
 class _ReplayWindow:
-    """Which of the last WIDTH counters were seen: bit b of `seen` stands for `highest - b`."""
+    """Tracks which of the last `WIDTH` counters were received. Bit b of `seen` represents `highest - b`."""
 
     __slots__ = ("highest", "seen")
-    WIDTH = 1024  # packets of one sender that the network may reorder
+    WIDTH = 1024  # tolerated reordering, in packets per sender
 
     def __init__(self) -> None:
         self.highest = 0

@@ -1,12 +1,12 @@
-"""What can go wrong in the gossip library.
+"""The exceptions of the gossip library.
 
 GossipError
-├── SettingsInvalid   our own configuration contradicts itself
-├── MetaTooLarge      metadata over its bound; nothing was announced
-├── IdConflict        another live process has our node id
-├── StreamFailed      a stream could not be opened or broke; an answer may or may not have been acted on
-├── Malformed         authentic bytes that are not a message of ours: the peer misbehaved
-└── Rejected          bytes that did not come from a member of this cluster, with the reason counted
+├── SettingsInvalid         the local settings contradict each other
+├── MetaTooLarge            the metadata exceeds its limit; nothing was announced
+├── IdConflict              another live process has our node id
+├── StreamFailed            a stream failed to open or broke; the request may have been processed
+├── MalformedGossipMessage  an authenticated peer sent an invalid message
+└── PacketRejected          the packet is not from a member of this cluster; counted by reason
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import ClassVar
 
 
 class GossipError(Exception):
-    """Root of the tree. `code` is stable; match on it, never on the text."""
+    """The base class of gossip errors. Match on the stable `code`, never on the message."""
 
     code: ClassVar[str] = "gossip"
     definite: ClassVar[bool] = True  # the operation certainly had no effect
@@ -43,7 +43,7 @@ class MalformedGossipMessage(GossipError):
 
 
 class PacketRejected(GossipError):
-    """Bytes that were not opened. `reason` is one of `seal.REASONS`."""
+    """A packet could not be authenticated and decrypted. `reason` is one of `encryption.REASONS`."""
 
     code = "gossip_rejected"
 

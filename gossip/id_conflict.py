@@ -1,9 +1,10 @@
-"""Whether another live process has our node id.
+"""Detects whether another live process has our node id.
 
-An id that appears at another address is an earlier life of ours, moved, or a second process with a copied
-configuration. Asking at that address tells: a process that answers with our id and another instance number
-lives. The one that has not announced itself yet gives way; two that both have only report it, and neither
-raises its incarnation over it, which would never end.
+Our id at another address is either a previous run of this node, or a second process with a copied configuration. A ping
+to that address decides: a response with our id and a different instance number means a conflict.
+
+A process that has not announced itself yet does not start. If both have, they only report the conflict. Neither raises
+its incarnation, because they would outbid each other forever.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ import math
 from gossip.effects import Effect, IdConflictDetected, SendDatagram, SendStreamRequest
 from gossip.messages import Address, NodeId, Ping, StreamPing
 
-_PINGS = 4  # half a period apart: a lost datagram must not let two members share an id
+_PINGS = 4  # sent half a period apart, so that one lost datagram cannot hide a conflict
 _REPORT_INTERVAL_S = 60.0
 
 
 class IdConflictCheck:
-    """Owner of the question and of when its answer was last told. `refused`: we came second."""
+    """Runs one conflict check at a time, and rate-limits reports. `refused` means this node may not join."""
 
     __slots__ = (
         "_address",
@@ -37,11 +38,11 @@ class IdConflictCheck:
         self._node_id = node_id
         self._instance = instance
         self._period_s = period_s
-        self._address: Address | None = None  # asked at present
+        self._address: Address | None = None  # the address being checked
         self._seq = 0
         self._pings_left = 0
         self._reported_at = -math.inf
-        self.incarnation = 0  # the highest one that was claimed from there
+        self.incarnation = 0  # the highest incarnation announced from that address
         self.next_ping_at = math.inf
         self.refused = False
 
@@ -52,7 +53,7 @@ class IdConflictCheck:
     def open(
         self, now: float, address: Address, *, incarnation: int, seq: int, effects: list[Effect]
     ) -> None:
-        """Ask at `address`; while one question is open, only remember a higher incarnation."""
+        """Start checking `address`. If a check is already running, only record a higher incarnation."""
         if self._address is not None:
             self.incarnation = max(self.incarnation, incarnation)
             return
@@ -61,7 +62,7 @@ class IdConflictCheck:
         self.advance(now, effects)
 
     def advance(self, now: float, effects: list[Effect]) -> bool:
-        """`next_ping_at` is reached: ask again. True when nobody answered and the question is closed."""
+        """Send the next ping. Return True if all pings went unanswered, which ends the check."""
         assert self._address is not None
         if self._pings_left == 0:
             self._close()
@@ -77,7 +78,9 @@ class IdConflictCheck:
         return False
 
     def on_ack(self, seq: int, source: NodeId, instance: int) -> Address | None:
-        """Where the rival is, when this is its answer; the question is then closed."""
+        """End the check and return the other process's address if this ack proves a conflict. Otherwise
+        return None.
+        """
         if self._address is None or seq != self._seq:
             return None
         if source != self._node_id or instance == self._instance:

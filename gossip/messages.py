@@ -1,9 +1,11 @@
-"""What members say to each other, and its encoding (msgpack, arrays with a number for the type).
+"""The gossip messages and their encoding as msgpack arrays with a numeric type tag.
 
-Datagrams carry a list of messages: one of `Ping`, `Ack`, `Nack`, `PingReq` or none, then updates. Streams
-carry one request and one answer. Unknown message types and additional trailing fields are ignored (types
-are counted), new fields get defaults: rolling upgrades. Known types with impossible contents are refused
-whole (`Malformed`). No function here keeps state.
+A datagram carries a list: at most one `Ping`, `Ack`, `Nack` or `PingReq`, followed by updates. A stream carries one
+request and one response.
+
+To allow rolling upgrades, unknown message types are skipped and counted, extra trailing fields are ignored, and new
+fields have defaults. Invalid contents in a known type reject the whole packet (`MalformedGossipMessage`). All functions
+are stateless.
 """
 
 from __future__ import annotations
@@ -20,11 +22,11 @@ from gossip.errors import MalformedGossipMessage
 
 NodeId = NewType("NodeId", str)
 ANONYMOUS = NodeId("")
-"""Accuser of a suspicion that was heard of, not found: it never counts as a confirmation."""
+"""The accuser of a second-hand suspicion, which never counts as a confirmation."""
 
 
 class Address(NamedTuple):
-    """Where a member is reached; `host` is a numeric IP address."""
+    """A member's network address. `host` is a numeric IP address."""
 
     host: Annotated[str, Meta(max_length=64)]
     port: Annotated[int, Meta(ge=0, le=65535)]
@@ -34,7 +36,7 @@ class Address(NamedTuple):
 
 
 class State(IntEnum):
-    """What is believed of a member. The order is the precedence within one incarnation."""
+    """A member's state as seen by this node. Within one incarnation, higher values take precedence."""
 
     UNKNOWN = 0
     ALIVE = 1
@@ -51,16 +53,16 @@ MetaBytes = Annotated[bytes, Meta(max_length=512)]
 
 
 class Ping(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """Are you `target`, and alive? (SWIM, section 3.1)"""
+    """Checks that the receiver is `target` and is alive (SWIM, section 3.1)."""
 
     seq: U64
     source: Id
-    instance: U64  # of `source`'s process; two instances of one id at a time are a conflict
+    instance: U64  # identifies the sender's process; two live instances of one id are a conflict
     target: Id
 
 
 class Ack(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """`source` is alive; `seq` is the ping's. A relay passes it on with the asker's `seq`."""
+    """Confirms that `source` is alive, with the ping's `seq`. A relay forwards it with the requester's `seq`."""
 
     seq: U64
     source: Id
@@ -68,14 +70,14 @@ class Ack(Struct, frozen=True, array_like=True, tag=2, gc=False):
 
 
 class Nack(Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """The relay `source` lives, but got no ack in time (Lifeguard, section IV-A)."""
+    """Reports that the relay `source` is alive, but received no ack in time (Lifeguard, section IV-A)."""
 
     seq: U64
     source: Id
 
 
 class PingReq(Struct, frozen=True, array_like=True, tag=4, gc=False):
-    """Please ping `target` for me (SWIM, section 3.1)."""
+    """Asks the receiver to ping `target` on the sender's behalf (SWIM, section 3.1)."""
 
     seq: U64
     source: Id
@@ -84,7 +86,7 @@ class PingReq(Struct, frozen=True, array_like=True, tag=4, gc=False):
 
 
 class Alive(Struct, frozen=True, array_like=True, tag=5, gc=False):
-    """`member` lives, at `address`, with this metadata. Only the member itself originates it."""
+    """Announces that `member` is alive, with its address and metadata. Only that member originates it."""
 
     member: Id
     incarnation: Incarnation
@@ -94,7 +96,7 @@ class Alive(Struct, frozen=True, array_like=True, tag=5, gc=False):
 
 
 class Suspect(Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """`accuser` got no ack from `member` (SWIM, section 4.2)."""
+    """Reports that `accuser` received no ack from `member` (SWIM, section 4.2)."""
 
     accuser: Accuser
     member: Id
@@ -102,7 +104,7 @@ class Suspect(Struct, frozen=True, array_like=True, tag=6, gc=False):
 
 
 class Dead(Struct, frozen=True, array_like=True, tag=7, gc=False):
-    """`accuser`'s suspicion of `member` ran out (SWIM's Confirm)."""
+    """Reports that `accuser`'s suspicion of `member` has timed out (Confirm in SWIM)."""
 
     accuser: Accuser
     member: Id
@@ -110,14 +112,14 @@ class Dead(Struct, frozen=True, array_like=True, tag=7, gc=False):
 
 
 class Left(Struct, frozen=True, array_like=True, tag=8, gc=False):
-    """`member` says that it goes. Unlike `Dead` no belief: only the member originates it."""
+    """Announces that `member` is leaving. Unlike `Dead`, it is certain, because only that member originates it."""
 
     member: Id
     incarnation: Incarnation
 
 
 class StreamPing(Struct, frozen=True, array_like=True, tag=9, gc=False):
-    """A ping by stream, when datagrams seem not to get through. Answered by `StreamAck`."""
+    """A ping over a stream, used when datagrams seem to be lost. The response is `StreamAck`."""
 
     seq: U64
     source: Id
@@ -126,7 +128,7 @@ class StreamPing(Struct, frozen=True, array_like=True, tag=9, gc=False):
 
 
 class StreamAck(Struct, frozen=True, array_like=True, tag=10, gc=False):
-    """Answer to `StreamPing`."""
+    """The response to `StreamPing`."""
 
     seq: U64
     source: Id
@@ -134,8 +136,10 @@ class StreamAck(Struct, frozen=True, array_like=True, tag=10, gc=False):
 
 
 class Compare(Struct, frozen=True, array_like=True, tag=11, gc=False):
-    """Is your table like mine? Answered by `InSync` or by the whole table. Carries no claim, so a newcomer
-    may send it before it has announced itself."""
+    """Asks the receiver to compare table digests. The response is `InSync` or the whole table.
+
+    It announces nothing, so a joining node may send it before it is established.
+    """
 
     source: Id
     instance: U64
@@ -143,17 +147,17 @@ class Compare(Struct, frozen=True, array_like=True, tag=11, gc=False):
 
 
 class InSync(Struct, frozen=True, array_like=True, tag=12, gc=False):
-    """The digests are equal."""
+    """The response to `Compare` when the digests are equal."""
 
     source: Id
     instance: U64
 
 
 class Member(Struct, frozen=True, array_like=True, gc=False):
-    """One row of the table: what is believed of a member, and how it described itself.
+    """One row of the member table: a member's state, and its own description (address and metadata).
 
-    `(incarnation, state)` and `(version, instance)` grow independently: an accusation names an incarnation
-    but no description, so a row may hold `suspect` of incarnation 5 with the description of incarnation 3.
+    `(incarnation, state)` and `(version, instance)` advance independently, because an accusation has an incarnation but
+    no description. A row can be suspect at incarnation 5 with the description from incarnation 3.
     """
 
     node_id: Id
@@ -166,7 +170,7 @@ class Member(Struct, frozen=True, array_like=True, gc=False):
 
 
 class WireMember(Struct, frozen=True, array_like=True, gc=False):
-    """A `Member` on the wire, with the age of a tombstone: durations may travel, instants may not."""
+    """The wire form of `Member`. A tombstone carries its age, because timestamps are local to each node."""
 
     node_id: Id
     state: State
@@ -179,7 +183,7 @@ class WireMember(Struct, frozen=True, array_like=True, gc=False):
 
 
 class WireTable(Struct, frozen=True, array_like=True, tag=13):
-    """Whole table of the answering member, or with `push` the rows that the asked one lacks."""
+    """The responder's whole table or, with `push`, the rows that the receiver lacks."""
 
     source: Id
     instance: U64
@@ -188,8 +192,10 @@ class WireTable(Struct, frozen=True, array_like=True, tag=13):
 
 
 class PushAck(Struct, frozen=True, array_like=True, tag=14, gc=False):
-    """Answer to a pushed table, with the answering member's own claim when it has announced itself: if the
-    asker held it dead, the push has just told it so, and it has refuted."""
+    """The response to a pushed table. It includes the responder's `Alive` once it is established.
+
+    If the pushed rows declared the responder dead, that `Alive` is already its refutation.
+    """
 
     source: Id
     instance: U64
@@ -218,17 +224,20 @@ LIST_HEADER_BYTES = 3  # msgpack's header of a list of up to 65,535 messages
 
 
 def size_of(message: Struct) -> int:
-    """Encoded bytes of one message."""
+    """Return the encoded size of a message in bytes."""
     return len(_encoder.encode(message))
 
 
 def encode_datagram(messages: Sequence[DatagramMessage]) -> bytes:
-    """The plaintext of a datagram; at most the sum of the sizes plus LIST_HEADER_BYTES."""
+    """Encode a datagram's plaintext. Its size is at most the messages' sizes plus `LIST_HEADER_BYTES`."""
     return _encoder.encode(messages)
 
 
 def decode_datagram(plain: bytes) -> tuple[list[DatagramMessage], int]:
-    """The messages, and how many of unknown types were skipped. Raises Malformed, and then none counts."""
+    """Return a datagram's messages, and the number skipped because their type is unknown.
+
+    Raises `MalformedGossipMessage` if any message is invalid, so the whole datagram is discarded.
+    """
     try:
         messages, unknown = _datagram.decode(plain), 0
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -254,12 +263,12 @@ def _decode_parts(plain: bytes) -> tuple[list[DatagramMessage], int]:
 
 
 def encode_stream(message: StreamMessage) -> bytes:
-    """The plaintext of a request or an answer."""
+    """Encode the plaintext of a stream request or response."""
     return _encoder.encode(message)
 
 
 def decode_stream(plain: bytes) -> StreamMessage:
-    """Inverse of `encode_stream`. Raises Malformed."""
+    """Decode a stream request or response. Raises `MalformedGossipMessage`."""
     try:
         message: StreamMessage = _stream.decode(plain)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -276,7 +285,7 @@ def decode_stream(plain: bytes) -> StreamMessage:
 
 
 def require_numeric(address: Address) -> None:
-    """Raises Malformed for a host name: sending to one would ask DNS and block."""
+    """Raise `MalformedGossipMessage` for a host name, because sending to it would block on DNS."""
     try:
         ipaddress.ip_address(address.host)
     except ValueError as error:

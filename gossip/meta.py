@@ -1,6 +1,6 @@
-"""What a node of the cluster tells about itself, within the 512 bytes that travel with its membership.
+"""The metadata that a node advertises through gossip, limited to 512 bytes.
 
-The core carries metadata as opaque bytes; this is the form that our nodes put into them.
+The core treats metadata as opaque bytes. This module defines the format that Thaiyyal nodes use.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ _Name = Annotated[str, Meta(max_length=64)]
 
 
 class NodeMeta(Struct, frozen=True, array_like=True, kw_only=True):
-    """Later fields go at the end and get defaults: members of different versions read each other."""
+    """A node's advertised metadata. Append new fields with defaults, so that versions stay compatible."""
 
-    version: _Name = ""  # of the software
+    version: _Name = ""  # software version
     roles: tuple[_Name, ...] = ()  # e.g. voter, worker, api
     slots: Annotated[int, Meta(ge=0)] = 0  # runners for tasks
     queues: tuple[_Name, ...] = ()
     labels: dict[_Name, _Name] = {}
     api_address: str = ""  # host:port of the HTTP API
-    cluster_address: str = ""  # host:port of the links between nodes
+    cluster_address: str = ""  # host:port for peer connections
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -34,7 +34,7 @@ _decoder = msgspec.msgpack.Decoder(NodeMeta)
 
 
 def encode_meta(meta: NodeMeta) -> bytes:
-    """At most META_BYTES_MAX bytes. Raises MetaTooLarge."""
+    """Encode the metadata. Raises `MetaTooLarge` if it exceeds `META_BYTES_MAX`."""
     encoded = _encoder.encode(meta)
     if len(encoded) > META_BYTES_MAX:
         raise MetaTooLarge(
@@ -45,7 +45,7 @@ def encode_meta(meta: NodeMeta) -> bytes:
 
 
 def decode_meta(encoded: bytes) -> NodeMeta:
-    """Inverse of `encode_meta`; no bytes are the defaults. Raises Malformed."""
+    """Decode the metadata, or return the defaults for empty input. Raises `MalformedGossipMessage`."""
     if not encoded:
         return NodeMeta()
     try:

@@ -1,8 +1,8 @@
-"""Whom to probe next: round robin over a shuffled list (SWIM, section 4.3).
+"""Selects probe targets round-robin from a shuffled list (SWIM, section 4.3).
 
-Everybody is drawn once per pass, in an order shuffled anew each pass, so that a member waits 2n - 1 periods
-at most between two probes by the same prober. The shuffle is drawn lazily (Fisher-Yates, one swap a draw):
-a pass over 10,000 members costs memory for the draws made, not for a list of its own.
+Each pass visits every member once in a new random order, so one prober's probes of a member are at most 2n - 1 periods
+apart. The Fisher-Yates shuffle is lazy, with one swap per draw. A pass over 10,000 members therefore uses memory only
+for the draws made so far.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from gossip.table import MemberTable
 
 
 class ProbeOrder:
-    """One prober's passes. Who joins during a pass lands at a random place of its rest."""
+    """One prober's target order. A member that joins gets a random position in the rest of the pass."""
 
     __slots__ = ("_base_ids", "_drawn", "_rng", "_swapped", "_table", "_tail")
 
@@ -29,11 +29,11 @@ class ProbeOrder:
         self._start_pass()
 
     def add(self, node_id: NodeId) -> None:
-        """A member joined: it is drawn in this pass too."""
+        """Add a new member to the current pass."""
         self._tail.append(node_id)
 
     def next(self, accept: Callable[[NodeId], bool]) -> NodeId | None:
-        """The next id that `accept` takes; None when a whole fresh pass has none."""
+        """Return the next id for which `accept` is true, or None if a full new pass finds none."""
         node_id = self._draw_accepted(accept)
         if node_id is None:
             self._start_pass()

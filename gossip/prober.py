@@ -1,7 +1,9 @@
-"""One probe per period: direct, then indirect and by stream (SWIM, section 3.1), with nacks and local health
-(Lifeguard, section IV-A). Reads the table, never changes it: what a failed probe means is the core's to say.
+"""The failure detector, which probes one member per period.
 
-The periods are for the members of our own place. Those that stand elsewhere take turns beside them: `far_probes.py`.
+A probe is first direct, then indirect and by stream (SWIM, section 3.1). It uses nacks and local health (Lifeguard,
+section IV-A). The prober only reads the member table, and the core acts on failed probes.
+
+The periods apply to members of the local region. `remote_probes.py` tracks the concurrent probes of other regions.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ from gossip.stats import GossipCounters
 from gossip.table import MemberTable, is_live
 
 SendMessages = Callable[[Address, tuple[DatagramMessage, ...], list[Effect]], None]
-"""Appends the datagram to the effects, with updates in the room that is left."""
+"""Appends a datagram to the effects, and fills its remaining space with piggybacked updates."""
 _SEQ_MASK = 0xFFFFFFFF
 
 
@@ -64,7 +66,7 @@ class _Probe:
         self.began_at = began_at
         self.ends_at = ends_at
         self.acked = False
-        self.indirect_sent = False  # the indirect probes are out
+        self.indirect_sent = False
         self.nacks = 0
         self.nacks_wanted = 0
         self.remote_relays: Collection[NodeId] = ()
@@ -77,7 +79,7 @@ class _Relay(Struct, frozen=True, gc=False):
 
 
 class Prober:
-    """Owner of the current probe, the probe order, the local health and the probes relayed for others."""
+    """Manages the current probe, the probe order, local health, and the probes relayed for other members."""
 
     __slots__ = (
         "_counters",
@@ -131,7 +133,7 @@ class Prober:
         self.remote = RemoteProbeTracker(settings, distance, self._send_indirect)
         self.awareness = Awareness(settings.awareness_max)
         self.order = ProbeOrder(table, rng)
-        self._remote_order = ProbeOrder(table, rng)  # who joins has its turn from the next pass on
+        self._remote_order = ProbeOrder(table, rng)  # new members are included from the next pass on
         self._is_remote_due = False
         self.probe_at = math.inf
 
@@ -149,12 +151,12 @@ class Prober:
         return self._relay_deadlines[0][0] if self._relay_deadlines else math.inf
 
     def next_seq(self) -> int:
-        """A number that no probe of ours has at present."""
+        """Return a sequence number that no current probe uses."""
         self._seq = (self._seq + 1) & _SEQ_MASK
         return self._seq
 
     def start(self, now: float) -> None:
-        """Probe from a random moment of the next period on."""
+        """Schedule the first probe at a random time within the next period."""
         self.probe_at = now + self._rng.random() * self._settings.probe_period_s
 
     def stop(self) -> None:
@@ -162,7 +164,7 @@ class Prober:
         self.remote.stop()
 
     def compensate_for_stall(self, by_s: float) -> None:
-        """We slept for `by_s`: the probe gets that time added, and we trust ourselves less."""
+        """Extend the probe deadlines after a stall of `by_s`, and worsen the local health score."""
         self.awareness.apply(1)
         self.remote.compensate_for_stall(by_s)
         if self._probe is not None:
@@ -170,7 +172,7 @@ class Prober:
             self.probe_at += by_s
 
     def probe_soon(self, now: float, node_id: NodeId, effects: list[Effect]) -> None:
-        """It is the next one, without a rest before. A far one is probed at once, and takes nobody's turn."""
+        """Make the member the next target, with no idle pause. A remote member gets an immediate extra probe."""
         if self._distance.remote_region(node_id) is not None:
             if self.probe_at < math.inf and self._is_live_other(node_id):
                 self._start_remote_probe(now, node_id, effects)
@@ -179,13 +181,13 @@ class Prober:
         self.wake(now)
 
     def wake(self, now: float) -> None:
-        """The next probe begins when this period is over."""
+        """Cancel any idle pause, so that the next probe starts when this period ends."""
         self._idle_until = -math.inf
         if self._probe is not None and self._probe.acked:
             self.probe_at = min(self.probe_at, max(self._probe.ends_at, now))
 
     def advance(self, now: float, effects: list[Effect], *, is_calm: bool = False) -> Member | None:
-        """`probe_at` is reached: next stage, or next probe. The member whose probe has failed, if one has."""
+        """Start the next stage or the next probe at `probe_at`. Return the member whose probe failed, if any."""
         probe = self._probe
         accused = None
         if probe is not None:
@@ -208,9 +210,8 @@ class Prober:
     def _start_probe(self, now: float, effects: list[Effect], accused: Member | None) -> None:
         period_s = self.awareness.probe_period_s(self._settings.probe_period_s)
         ends_at = self._settings.align_to_phase(now + period_s, 1)
-        if (
-            ends_at < now + 2 * self._settings.probe_timeout_s
-        ):  # the direct and the indirect probe have their time
+        # leave time for both the direct and the indirect probe
+        if ends_at < now + 2 * self._settings.probe_timeout_s:
             ends_at += self._settings.probe_period_s
         target, self._priority_target = self._priority_target, None
         if self._distance.is_multi_region:
@@ -227,7 +228,10 @@ class Prober:
     def _select_targets(
         self, now: float, priority_target: NodeId | None, effects: list[Effect]
     ) -> NodeId | None:
-        """The near member for this period. With every second one, or without one, a far member is probed."""
+        """Return this period's local target, and start a remote probe if one is due.
+
+        A remote probe is due every second period, or every period if there is no local target.
+        """
         region_of = self._distance.remote_region
 
         def is_local(node_id: NodeId) -> bool:
@@ -254,7 +258,7 @@ class Prober:
             self._ping(target, seq, effects, None)
 
     def advance_remote(self, now: float, effects: list[Effect]) -> list[Member]:
-        """`far.due_at` is reached. The members whose probes have failed."""
+        """Advance the remote probes that are due, and return the members whose probes have failed."""
         rows = [self._table.get(node_id) for node_id in self.remote.advance(now, effects)]
         accused = [row for row in rows if row is not None and is_live(row)]
         self._counters.probes_failed += len(accused)
@@ -266,13 +270,13 @@ class Prober:
         self._counters.probes += 1
         ping = Ping(seq, self._node_id, self._instance, target)
         if row.state is State.SUSPECT or row is accused:
-            # The accused hears of it from us at once (Lifeguard, section IV-C: buddy system).
+            # Tell the suspected member directly (Lifeguard, section IV-C: buddy system).
             self._send(row.address, (ping, Suspect(ANONYMOUS, target, row.incarnation)), effects)
         else:
             self._send(row.address, (ping,), effects)
 
     def _send_indirect_local(self, probe: _Probe, effects: list[Effect]) -> None:
-        """The nack of a far relay cannot be in time, so nobody misses it."""
+        """Probe a local member indirectly. Nacks from remote relays would arrive late, so none are expected."""
         probe.indirect_sent = True
         relays = self._send_indirect(probe.target, probe.seq, effects)
         probe.remote_relays = {relay for relay in relays if self._distance.remote_region(relay) is not None}
@@ -295,8 +299,11 @@ class Prober:
         return relays
 
     def _relays_for(self, target: NodeId) -> list[NodeId]:
-        """For a near member the near ones first, who answer in time. For a far one first one in a third place: the way
-        from there may be whole."""
+        """Choose the relays for an indirect probe.
+
+        A local target prefers local relays, which respond in time. A remote target first gets one relay in a third
+        region, whose route to it may still work.
+        """
         count, region_of = self._settings.indirect_probes, self._distance.remote_region
         first: list[NodeId] = []
 
@@ -325,7 +332,7 @@ class Prober:
         return row
 
     def on_ack(self, now: float, m: Ack, effects: list[Effect]) -> bool:
-        """Whether the ack was for a probe of ours, or for one that we relay."""
+        """Handle an ack, and return whether it matched one of our own or relayed probes."""
         probe = self._probe
         if probe is not None and m.seq == probe.seq and m.source == probe.target:
             self._succeed(probe, now)
@@ -341,12 +348,12 @@ class Prober:
         return True
 
     def on_stream_ack(self, now: float, m: StreamAck, effects: list[Effect]) -> bool:
-        """Whether the answer was to a probe of ours."""
+        """Handle a stream ack, and return whether it matched one of our probes."""
         probe = self._probe
         if probe is not None and m.seq == probe.seq and m.source == probe.target:
             is_first = self._succeed(probe, now)
         elif (remote := self.remote.find(m.seq, m.source)) is not None:
-            # Between regions one datagram is lost now and then: only who never answered one is told of.
+            # Some packet loss between regions is normal, so report only members that never acked a datagram.
             is_first = (
                 self._succeed_remote(remote, m.seq, now) and self._distance.round_trip_s(m.source) is None
             )
@@ -363,7 +370,7 @@ class Prober:
             self._probe.nacks += 1
 
     def relay(self, now: float, m: PingReq, requester: Address, effects: list[Effect]) -> None:
-        """Ping for another member; its answer, or a nack after the timeout, goes back."""
+        """Ping a target for another member, which later receives the ack, or a nack on timeout."""
         if len(self._relays) >= self._settings.relays_max:
             self._counters.relays_refused += 1
             return

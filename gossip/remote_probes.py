@@ -1,7 +1,9 @@
-"""Probes of members that stand elsewhere. Each has deadlines of its own, longer by the way, and runs beside the
-periods: so a region that is far, or silent, holds up no probe of a neighbour.
+"""Probes of members in other regions.
 
-That one fails says nothing of our own health, for the way may be cut: `awareness.py` does not hear of it.
+Each probe has its own deadlines, extended by the network latency, and runs independently of the protocol periods. A
+distant or unreachable region therefore never delays local probes.
+
+A failed remote probe does not affect the local health score (`awareness.py`), because the cause may be a partition.
 """
 
 from __future__ import annotations
@@ -15,11 +17,14 @@ from gossip.messages import NodeId
 from gossip.settings import GossipSettings
 
 SendIndirectProbes = Callable[[NodeId, int, list[Effect]], Sequence[NodeId]]
-"""Sends the indirect probes of a member under a number; the relays."""
+"""Sends the indirect probes of a member with a given sequence number, and returns the relays."""
 
 
 class RemoteProbe:
-    """The indirect probes have a number of their own: only an answer to the direct one tells the distance."""
+    """One probe of a remote member.
+
+    The indirect probes have a separate sequence number, because only a direct ack measures the round-trip time.
+    """
 
     __slots__ = ("began_at", "due_at", "indirect_sent", "indirect_seq", "is_timed", "seq", "target")
 
@@ -28,13 +33,13 @@ class RemoteProbe:
         self.seq = seq
         self.indirect_seq = indirect_seq
         self.began_at = began_at
-        self.due_at = due_at  # of its next stage; inf once it was answered, or has failed
+        self.due_at = due_at  # deadline of the current stage; inf once acked or failed
         self.indirect_sent = False
         self.is_timed = True
 
 
 class RemoteProbeTracker:
-    """Those under way, at most one for a member, and those that have ended and may still get their direct answer."""
+    """Tracks the running remote probes (one per member at most), and ended ones that may get a late ack."""
 
     __slots__ = ("_by_seq", "_distance", "_open", "_send_indirect", "_settings", "due_at")
 
@@ -52,7 +57,7 @@ class RemoteProbeTracker:
         return node_id in self._open
 
     def begin(self, now: float, target: NodeId, seq: int, indirect_seq: int) -> None:
-        """Its ping leaves now."""
+        """Start tracking a probe whose ping is being sent now."""
         since = now - self._settings.way_s_max
         self._by_seq = {
             number: probe
@@ -65,7 +70,7 @@ class RemoteProbeTracker:
         self.due_at = min(self.due_at, probe.due_at)
 
     def advance(self, now: float, effects: list[Effect]) -> list[NodeId]:
-        """`due_at` is reached. The members whose probes have failed."""
+        """Advance the probes that are due, and return the members whose probes have failed."""
         settings, allowance_s = self._settings, self._distance.latency_allowance_s
         failed = []
         for probe in [probe for probe in self._open.values() if probe.due_at <= now]:
@@ -75,19 +80,19 @@ class RemoteProbeTracker:
                 continue
             probe.indirect_sent = True
             relays = self._send_indirect(probe.target, probe.indirect_seq, effects)
-            # From a relay to the target is no further than from there by way of us.
+            # Assume that a relay's path to the target is no longer than its path through this node.
             detour_s = allowance_s(probe.target) + 2 * max(map(allowance_s, relays), default=0.0)
             probe.due_at = now + settings.probe_period_s - settings.probe_timeout_s + detour_s
         self._update_deadline()
         return failed
 
     def find(self, seq: int, source: NodeId) -> RemoteProbe | None:
-        """The probe that an answer is for."""
+        """Return the probe that an ack belongs to, or None."""
         probe = self._by_seq.get(seq)
         return probe if probe is not None and probe.target == source else None
 
     def record_ack(self, now: float, probe: RemoteProbe, seq: int) -> bool:
-        """Whether it was still open. One that comes too late tells how long to wait the next time."""
+        """Record an ack, and return whether the probe was still running. A late ack still updates the latency."""
         if seq == probe.seq and probe.is_timed:
             probe.is_timed = False
             self._distance.record_round_trip(probe.target, now - probe.began_at)
@@ -98,7 +103,7 @@ class RemoteProbeTracker:
         return True
 
     def compensate_for_stall(self, by_s: float) -> None:
-        """We slept for `by_s`: all get that time added, and none tells a distance."""
+        """Extend all deadlines after a stall of `by_s`, and exclude these probes from latency measurement."""
         for probe in self._by_seq.values():
             probe.is_timed = False
         for probe in self._open.values():

@@ -1,4 +1,4 @@
-"""From what an operator writes after --join to addresses to call, and how long to wait between tries."""
+"""Parses and resolves the seed addresses given with `--join`, and computes the retry backoff."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from gossip.errors import SettingsInvalid
 from gossip.messages import Address
 
 SEED_ADDRESSES_MAX = 64
-"""Addresses called per round: a DNS name of a big cluster may have hundreds, a join needs one that answers."""
+"""The limit on addresses contacted per round. A DNS name may have hundreds, and a join needs only one."""
 
 Resolve = Callable[[str, int], Awaitable[Sequence[Address]]]
 
 
 def parse_seed(seed: str, default_port: int) -> tuple[str, int]:
-    """`host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address. Raises SettingsInvalid."""
+    """Parse `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address. Raises `SettingsInvalid`."""
     text = seed.strip()
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
@@ -38,7 +38,7 @@ def parse_seed(seed: str, default_port: int) -> tuple[str, int]:
 
 
 async def resolve_by_dns(host: str, port: int) -> list[Address]:
-    """All addresses of a name (or the address itself). Raises OSError."""
+    """Return all addresses of a host name or IP address. Raises `OSError`."""
     loop = asyncio.get_running_loop()
     found = await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
     return list(dict.fromkeys(Address(str(sockaddr[0]), int(sockaddr[1])) for *_, sockaddr in found))
@@ -47,7 +47,10 @@ async def resolve_by_dns(host: str, port: int) -> list[Address]:
 def retry_delay_s(
     attempt: int, rng: random.Random, *, first_s: float = 0.25, longest_s: float = 5.0
 ) -> float:
-    """Backoff after the `attempt`-th failed round, from 1: doubles up to `longest_s`, the upper half of it
-    random, so that a cluster that starts at once does not knock in step."""
+    """Return the delay after failed round number `attempt`, counted from 1.
+
+    The delay doubles up to `longest_s`. It is jittered between 50% and 100%, so that nodes that start together do not
+    retry in lockstep.
+    """
     ceiling_s: float = min(longest_s, first_s * 2 ** min(attempt - 1, 16))
     return ceiling_s * (0.5 + 0.5 * rng.random())

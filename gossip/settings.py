@@ -1,7 +1,7 @@
-"""Every knob and bound of the membership protocol, with the reason for its default.
+"""The settings and limits of the membership protocol.
 
-Times are seconds and durations, never instants. The formulas that use these values are in `suspicion.py`,
-`awareness.py` and `spread.py`.
+Durations are in seconds. The formulas that use these values are in `suspicion.py`, `awareness.py` and
+`dissemination.py`.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from gossip.errors import SettingsInvalid
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GossipSettings:
-    """How sharp, how talkative and how big. All members of a cluster should run with equal values.
+    """The settings for failure detection, dissemination and size limits.
 
-    Raises SettingsInvalid when values contradict each other.
+    All members of a cluster should use the same values. Raises `SettingsInvalid` if values contradict each other.
     """
 
     # Failure detection (SWIM, section 3; Lifeguard, section IV).
@@ -29,7 +29,8 @@ class GossipSettings:
     when the previous one ends."""
     rest_periods: int = 1
     """Probe periods per probe while there are no suspects or updates. Raise it only if failures are also detected
-    otherwise and reported through `doubt`."""
+    otherwise and reported through `probe_soon`.
+    """
     indirect_probes: int = 3
     """Number of members asked to probe a target after a direct probe fails (k in SWIM)."""
     stream_probe: bool = True
@@ -42,14 +43,14 @@ class GossipSettings:
     """Timer delay that indicates that this process was paused, not its peers. All deadlines are then extended by the
     delay."""
 
-    # Members that stand elsewhere (`distance.py`): their probes wait longer by the way there and back.
+    # Members in other regions (`distance.py`). Their probe timeouts are extended by the round-trip time.
     way_unknown_s: float = 0.4
     """Round-trip time assumed for a region until it has answered a probe, enough to circle the earth."""
     way_s_max: float = 3.0
     """Maximum round-trip allowance added to a probe's timeout, whatever was measured. Later responses are not
     measured."""
 
-    # Suspicion. With 5 x 0.5 s a killed member of 5 is dead within 3 to 5 s, one of 100 within 10 s.
+    # Suspicion. With 5 x 0.5 s, a crash is detected in 3 to 5 s among 5 members, and within 10 s among 100.
     suspicion_mult: int = 5
     """Minimum number of probe periods that a suspect has to refute a suspicion. Above 10 members, it is multiplied by
     log10(members). memberlist uses 4."""
@@ -81,7 +82,7 @@ class GossipSettings:
     exchange_large_from: int = 32
     """Cluster size above which the interval between state exchanges grows. The default is memberlist's."""
 
-    # Rejoin after a partition, and the memory of the gone.
+    # Rejoining after a partition, and tombstones.
     rejoin_period_s: float = 5.0
     """Interval between attempts to contact dead members or seeds. The whole cluster makes about one attempt per dead
     member and interval."""
@@ -89,7 +90,7 @@ class GossipSettings:
     """Retention of dead and departed members, so that stale gossip cannot revive them. Dead ones are still contacted,
     as partitions can last hours."""
 
-    # Bounds.
+    # Limits.
     datagram_bytes_max: int = 1400
     """Maximum size of an encrypted datagram, which fits an Ethernet frame with IP, UDP and tunnel headers. Larger
     datagrams are dropped."""
@@ -108,7 +109,7 @@ class GossipSettings:
     """Maximum state exchanges awaiting a response. No further exchange starts until one ends."""
 
     def align_to_phase(self, at: float, periods: int) -> float:
-        """The nearest moment that is a multiple of so many periods from the phase, if there is one."""
+        """Round `at` to a multiple of `periods` probe periods from `phase_s`, if a phase is set."""
         if self.phase_s is None:
             return at
         step_s = periods * self.probe_period_s

@@ -1,4 +1,4 @@
-"""Counters and fill levels of the core, for people and metrics."""
+"""The counters and gauges of the core, for status output and metrics."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ class GossipCounters(Struct):
 
     probes: int = 0
     probes_failed: int = 0
-    accusations: int = 0  # own failed probes that made or confirmed a suspicion
+    accusations: int = 0  # local probe failures that started or confirmed a suspicion
     refutations: int = 0
-    buried: int = 0  # own suspicions that ran out
+    buried: int = 0  # local suspicions that timed out
     stream_only: int = 0
     exchanges: int = 0
     exchanges_full: int = 0
@@ -20,15 +20,15 @@ class GossipCounters(Struct):
     exchanges_refused: int = 0  # exchanges_max
     relays_refused: int = 0  # relays_max
     members_refused: int = 0  # members_max
-    misaddressed: int = 0  # pings for somebody else: a node id moved
+    misaddressed: int = 0  # pings for another node, which used to have this address
     stalls: int = 0
     probes_answered: int = 0
-    probe_seconds: float = 0.0  # of these together, from the probe to its answer
-    outsiders: int = 0  # messages of, or about, members that `exclude` shut out
+    probe_seconds: float = 0.0  # total latency of the acked probes
+    outsiders: int = 0  # messages from or about excluded members
 
 
 class MembershipStats(Struct, frozen=True):
-    """Fill levels and totals at one moment."""
+    """The current gauges and counters of the core."""
 
     live: int
     suspect: int

@@ -1,7 +1,7 @@
-"""Streams: one request, one answer, both opaque sealed bytes.
+"""Reliable streams that carry one request and one response, both as opaque encrypted bytes.
 
-A node passes its own `Streams` (its mutual-TLS links). `TcpStreams` is a small one that works by itself: plain
-TCP on the gossip port, which is enough because what passes is sealed already.
+A node provides its own `Streams` over its mutual-TLS peer connections. `TcpStreams` is a standalone implementation. It
+uses plain TCP on the gossip port, which is sufficient because the payloads are already encrypted.
 """
 
 from __future__ import annotations
@@ -16,33 +16,33 @@ from gossip.errors import StreamFailed
 from gossip.messages import Address
 
 Respond = Callable[[bytes], bytes | None]
-"""Request in, answer out; None when the request was not ours: the stream is closed without an answer."""
+"""A request handler. It returns the response, or None to reject the request and close the stream."""
 
 FRAME_BYTES_MAX = 16 * 1024 * 1024
-"""A table of 16,384 members with full metadata is under 12 MiB. A longer frame: the stream is closed."""
+"""A larger frame closes the stream. A table of 16,384 members with full metadata is under 12 MiB."""
 SERVED_MAX = 256
-"""Streams served at a time. When full, a new one is closed at once: the asker retries elsewhere."""
+"""The limit on concurrent incoming streams. Further ones are closed, and the client retries elsewhere."""
 _LENGTH_BYTES = 4
 
 
 class Streams(Protocol):
-    """What the shell needs of a stream transport."""
+    """The stream transport interface that the driver uses."""
 
     async def serve(self, host: str, port: int, respond: Respond) -> int:
-        """Answer requests until `close`; the bound port. Raises OSError."""
+        """Start serving requests until `close`, and return the bound port. Raises `OSError`."""
         ...
 
     async def ask(self, address: Address, request: bytes) -> bytes:
-        """The answer. May be cancelled (the shell holds the timeout). Raises StreamFailed."""
+        """Send a request and return the response. The driver cancels it on timeout. Raises `StreamFailed`."""
         ...
 
     async def close(self) -> None:
-        """Stop serving and close what is open."""
+        """Stop serving, and close the open streams."""
         ...
 
 
 class TcpStreams:
-    """A connection per request; frames of a 4-byte length and the bytes."""
+    """Streams over TCP, with one connection per request and a 4-byte length prefix per frame."""
 
     def __init__(self, *, served_max: int = SERVED_MAX, serve_timeout_s: float = 10.0) -> None:
         self._served_max = served_max
@@ -103,7 +103,7 @@ class TcpStreams:
                     _write_frame(writer, response)
                     await writer.drain()
         except (OSError, EOFError, StreamFailed):
-            # The asker went away, was too slow (TimeoutError is an OSError), or did not speak our frames.
+            # The client disconnected, timed out (TimeoutError is an OSError), or sent an invalid frame.
             self.refused += 1
         finally:
             self._serving.discard(serving)

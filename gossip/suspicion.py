@@ -1,7 +1,7 @@
-"""How long a member stays suspect before it is declared dead (Lifeguard, section IV-B: LHA-Suspicion).
+"""The timeout after which a suspect is declared dead (Lifeguard, section IV-B: LHA-Suspicion).
 
-Nothing here reads a clock. A suspicion starts with the long timeout and shrinks with each independent
-accuser, because one accuser may itself be the slow one and several seldom are.
+The timeout starts at its maximum and shrinks with each independent accuser. A single accuser may be slow itself, but
+several rarely are. This module reads no clock.
 """
 
 from __future__ import annotations
@@ -12,21 +12,24 @@ from gossip.messages import NodeId
 
 
 def suspicion_min_s(mult: int, members: int, period_s: float) -> float:
-    """Shortest suspicion: mult · max(1, log10 n) · T. `members` counts ourselves (memberlist)."""
+    """Return the minimum timeout, mult · max(1, log10 n) · T. As in memberlist, n includes this node."""
     return mult * max(1.0, math.log10(max(1, members))) * period_s
 
 
 def confirmations_wanted(wanted: int, members: int) -> int:
-    """k: further accusers that bring the timeout down to its minimum; 0 when the cluster has too few others.
+    """Return k, the number of confirmations that minimize the timeout, or 0 if the cluster is too small.
 
-    The accused and the first accuser cannot confirm, so n - 2 members are left. memberlist derives `wanted`
-    from the multiplier (mult - 2); here it is a setting of its own.
+    The suspect and the first accuser cannot confirm, which leaves n - 2 members. memberlist derives `wanted` from the
+    multiplier (mult - 2), but here it is a separate setting.
     """
     return wanted if members - 2 >= wanted else 0
 
 
 def suspicion_timeout_s(*, confirmations: int, wanted: int, min_s: float, max_s: float) -> float:
-    """max - (max - min) · ln(c + 1) / ln(k + 1), floored to milliseconds, never under min; min for k = 0."""
+    """Return the timeout max - (max - min) · ln(c + 1) / ln(k + 1), rounded down to milliseconds.
+
+    The result is never below min, and equals min for k = 0.
+    """
     if wanted < 1:
         return min_s
     share = math.log(confirmations + 1) / math.log(wanted + 1)
@@ -35,10 +38,10 @@ def suspicion_timeout_s(*, confirmations: int, wanted: int, min_s: float, max_s:
 
 
 class Suspicion:
-    """One member's open suspicion: who accused, since when, until when.
+    """Tracks the accusers and the deadline of one suspected member.
 
-    Invariant: `started_at + min_s <= deadline <= started_at + max_s`, and `deadline` never grows except by
-    `delay`, which moves the whole suspicion.
+    Invariant: `started_at + min_s <= deadline <= started_at + max_s`. Only `delay`, which shifts the whole suspicion,
+    moves the deadline later.
     """
 
     __slots__ = ("_max_s", "_min_s", "accusers", "deadline", "incarnation", "started_at", "wanted")
@@ -62,7 +65,7 @@ class Suspicion:
         self.deadline = now + self._timeout_s()
 
     def confirm(self, accuser: NodeId) -> bool:
-        """Count one more accuser; False when it counted already, was the first one, or k are known."""
+        """Count a confirmation. Return False if the accuser is already known or k confirmations exist."""
         if len(self.accusers) > self.wanted or accuser in self.accusers:
             return False
         self.accusers.add(accuser)
@@ -70,12 +73,12 @@ class Suspicion:
         return True
 
     def shorten_to_minimum(self) -> None:
-        """Fall to the minimum: somebody has waited out the whole suspicion before us."""
+        """Reduce the timeout to its minimum, because another member has already waited for a full one."""
         self.wanted = 0
         self.deadline = self.started_at + self._min_s
 
     def delay(self, by_s: float) -> None:
-        """We slept for `by_s`: the accused gets that time back to refute."""
+        """Give the suspect `by_s` more time to refute, because this process was stalled for that long."""
         self.started_at += by_s
         self.deadline += by_s
 

@@ -1,10 +1,10 @@
-"""What one member believes of all members, and the rules by which a belief changes.
+"""One node's view of all members, and the rules for state transitions.
 
-`TRANSITIONS` is the whole rule book: (what is held, what is claimed) -> when the claim wins, and what the
-node is told. docs/gossip.md's diagram is what `diagram()` returns.
+`TRANSITIONS` maps (current state, claimed state) to the condition for accepting the claim and the events to emit.
+`diagram()` generates the diagram in docs/gossip.md.
 
-A view may share an immutable `Base` with others and hold only its differences. A real node starts with the
-empty base; the simulation gives 10,000 views one base, which is what lets 10,000 x 10,000 rows fit.
+Tables can share immutable base rows and store only their differences. A real node starts with an empty base. The
+simulation shares one base among 10,000 tables, so that 10,000 x 10,000 rows fit in memory.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ UNKNOWN, ALIVE, SUSPECT, DEAD, LEFT = State
 
 
 class IncarnationCondition(Enum):
-    """Which incarnation i a claim needs to win against the held incarnation j."""
+    """The condition under which a claim with incarnation i overrides the current incarnation j."""
 
     ALWAYS = "always"
     NEWER = "i > j"
@@ -30,7 +30,7 @@ class IncarnationCondition(Enum):
 
 
 class MemberChange(Enum):
-    """What the node is told of a member. `UPDATED` is also the end of a suspicion by refutation."""
+    """The kind of a member event. `UPDATED` is also emitted when a suspicion is refuted."""
 
     JOINED = "joined"
     UPDATED = "updated"
@@ -44,26 +44,23 @@ class MemberTransitionRule(NamedTuple):
     changes: tuple[MemberChange, ...] = ()
 
 
-# Precedence of SWIM, section 4.2: within one incarnation alive < suspect < dead < left, a higher incarnation
-# beats any state. So every view is the maximum of the claims it heard, and views that heard the same agree.
-# Deviation: in SWIM a Confirm is final; here a member that comes back takes a higher incarnation.
+# Precedence follows SWIM, section 4.2. Within one incarnation, alive < suspect < dead < left, and a higher incarnation
+# overrides any state. Each row is the maximum of the claims received, so nodes that received the same claims agree.
+# Unlike SWIM's Confirm, dead is not final: a member can return with a higher incarnation.
 TRANSITIONS: Mapping[tuple[State, State], MemberTransitionRule] = {
     (UNKNOWN, ALIVE): MemberTransitionRule(IncarnationCondition.ALWAYS, (MemberChange.JOINED,)),
-    (UNKNOWN, SUSPECT): MemberTransitionRule(
-        IncarnationCondition.NEVER
-    ),  # an accusation tells no address; the exchange brings the row
-    (UNKNOWN, DEAD): MemberTransitionRule(
-        IncarnationCondition.ALWAYS
-    ),  # remembered, so that late gossip cannot raise the member here
+    # it has no address; an exchange delivers the row
+    (UNKNOWN, SUSPECT): MemberTransitionRule(IncarnationCondition.NEVER),
+    # stored, so that stale gossip cannot revive the member
+    (UNKNOWN, DEAD): MemberTransitionRule(IncarnationCondition.ALWAYS),
     (UNKNOWN, LEFT): MemberTransitionRule(IncarnationCondition.ALWAYS),
     (ALIVE, ALIVE): MemberTransitionRule(IncarnationCondition.NEWER, (MemberChange.UPDATED,)),
     (ALIVE, SUSPECT): MemberTransitionRule(IncarnationCondition.SAME_OR_NEWER, (MemberChange.SUSPECTED,)),
     (ALIVE, DEAD): MemberTransitionRule(IncarnationCondition.SAME_OR_NEWER, (MemberChange.FAILED,)),
     (ALIVE, LEFT): MemberTransitionRule(IncarnationCondition.SAME_OR_NEWER, (MemberChange.LEFT,)),
     (SUSPECT, ALIVE): MemberTransitionRule(IncarnationCondition.NEWER, (MemberChange.UPDATED,)),
-    (SUSPECT, SUSPECT): MemberTransitionRule(
-        IncarnationCondition.NEWER
-    ),  # at the same incarnation it may count as a confirmation
+    # at the same incarnation it may count as a confirmation
+    (SUSPECT, SUSPECT): MemberTransitionRule(IncarnationCondition.NEWER),
     (SUSPECT, DEAD): MemberTransitionRule(IncarnationCondition.SAME_OR_NEWER, (MemberChange.FAILED,)),
     (SUSPECT, LEFT): MemberTransitionRule(IncarnationCondition.SAME_OR_NEWER, (MemberChange.LEFT,)),
     (DEAD, ALIVE): MemberTransitionRule(IncarnationCondition.NEWER, (MemberChange.JOINED,)),
@@ -82,7 +79,7 @@ TRANSITIONS: Mapping[tuple[State, State], MemberTransitionRule] = {
 
 
 def supersedes(current: Member | None, claimed: State, incarnation: int) -> bool:
-    """Whether the claim changes the row. `held` None means that the member is unknown."""
+    """Return whether the claim overrides the `current` row, which is None for an unknown member."""
     if current is None:
         return TRANSITIONS[UNKNOWN, claimed].when is IncarnationCondition.ALWAYS
     when = TRANSITIONS[current.state, claimed].when
@@ -92,18 +89,21 @@ def supersedes(current: Member | None, claimed: State, incarnation: int) -> bool
 
 
 def is_newer_description(version: int, instance: int, current: Member) -> bool:
-    """Whether a description replaces the held one. The instance only breaks the tie of two members that
-    claim one id (an error that both report): without it their views would never agree."""
+    """Return whether a description (address and metadata) replaces the current one.
+
+    The instance only breaks ties between two processes with the same id, an error that both report. Without it, their
+    tables would never converge.
+    """
     return (version, instance) > (current.version, current.instance)
 
 
 def is_live(member: Member | None) -> bool:
-    """Alive or suspect: counted, probed and gossiped to."""
+    """Return whether the member is alive or suspect. Live members are counted, probed and gossiped to."""
     return member is not None and (member.state is ALIVE or member.state is SUSPECT)
 
 
 class SharedMemberRows:
-    """Rows that many views share. Never changes."""
+    """Immutable base rows that many tables can share."""
 
     __slots__ = ("digest", "ids", "live_count", "rows")
 
@@ -120,7 +120,7 @@ EMPTY = SharedMemberRows({})
 
 
 class MemberSnapshot:
-    """All rows of a view at one moment; immutable. `ages` has the seconds since the dead and left went."""
+    """An immutable copy of a member table. `ages` holds the age of each tombstone in seconds."""
 
     __slots__ = ("_base", "_changed", "ages")
 
@@ -148,7 +148,7 @@ class MemberSnapshot:
         return sum(1 for _ in self)
 
     def without(self, node_id: NodeId) -> MemberSnapshot:
-        """The same rows but one."""
+        """Return a copy without the given member."""
         return MemberSnapshot(self._base, {**self._changed, node_id: None}, self.ages)
 
     @property
@@ -157,12 +157,14 @@ class MemberSnapshot:
 
     @property
     def changed_count(self) -> int:
-        """Rows that differ from the base; for size estimates."""
+        """The number of rows that differ from the base. Used for size estimates."""
         return len(self._changed)
 
     def candidates(self, view: MemberTable) -> Iterator[NodeId]:
-        """Ids whose rows may differ between this snapshot and `view`: all, or only those that one of the two
-        changed when they share a base."""
+        """Yield the ids whose rows may differ between this snapshot and `view`.
+
+        With a shared base, these are the rows that either side changed. Otherwise they are all rows.
+        """
         if self._base is view.base and self._base is not EMPTY:
             yield from self._changed
             yield from (node_id for node_id in view.changed_ids() if node_id not in self._changed)
@@ -173,10 +175,10 @@ class MemberSnapshot:
 
 
 class MemberTable:
-    """The rows of one view. Owner of nothing but them: no rule is applied here, `core.Membership` decides.
+    """Stores one node's member rows. The transition rules are applied by `core.Membership`.
 
-    Invariants (`check_invariants`): `live_count` and `digest` equal a fresh count; the digest covers exactly
-    the live rows, so that tombstones, which are forgotten at different times, never make tables differ.
+    `live_count` and `digest` always match the rows (`check_invariants`). The digest covers only live rows, because
+    tombstones expire at different times on different nodes.
     """
 
     __slots__ = ("_changed", "_tail", "_tail_index", "base", "digest", "live_count")
@@ -196,7 +198,7 @@ class MemberTable:
         return self.base.rows.get(node_id)
 
     def __len__(self) -> int:
-        """Rows, those of base members that were forgotten included."""
+        """Return the number of rows, including base rows that have been removed."""
         return len(self.base.ids) + len(self._tail)
 
     def put(self, member: Member) -> None:
@@ -216,7 +218,7 @@ class MemberTable:
             self._tail.append(node_id)
 
     def forget(self, node_id: NodeId) -> None:
-        """Remove a row that is not live; without effect for an unknown id."""
+        """Remove a row, which must not be live. Does nothing for an unknown id."""
         current = self.get(node_id)
         if current is None:
             return
@@ -232,12 +234,12 @@ class MemberTable:
             self._tail_index[last] = index
 
     def id_at(self, index: int) -> NodeId:
-        """Some id for `0 <= index < len(self)`; it may have been forgotten."""
+        """Return the id at `0 <= index < len(self)`. The order is arbitrary, and the row may have been removed."""
         base_ids = self.base.ids
         return base_ids[index] if index < len(base_ids) else self._tail[index - len(base_ids)]
 
     def tail(self) -> list[NodeId]:
-        """A copy of the ids that the base lacks."""
+        """Return a copy of the ids that are not in the base."""
         return list(self._tail)
 
     def all_ids(self) -> Iterator[NodeId]:
@@ -248,7 +250,7 @@ class MemberTable:
         yield from self._changed
 
     def pick(self, rng: random.Random, count: int, accept: Callable[[NodeId], bool]) -> list[NodeId]:
-        """Up to `count` different ids that `accept` takes, uniformly; fewer only when there are no more."""
+        """Return a uniform sample of `count` distinct ids that satisfy `accept`, or all if there are fewer."""
         chosen: list[NodeId] = []
         total = len(self)
         if total > 8 * count:
@@ -281,7 +283,7 @@ def _row_digest(member: Member) -> int:
 
 
 def diagram() -> str:
-    """TRANSITIONS as a Mermaid state diagram."""
+    """Render `TRANSITIONS` as a Mermaid state diagram."""
     lines = ["stateDiagram-v2", "    [*] --> unknown"]
     for (current, claimed), rule in TRANSITIONS.items():
         if rule.when is IncarnationCondition.NEVER:

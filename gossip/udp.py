@@ -1,7 +1,7 @@
-"""The shell: sockets, timers and chance around the core. One `Gossip` is one member.
+"""`Gossip`, the asyncio driver that provides the core with sockets, timers and randomness.
 
-Datagrams go straight from the loop's callback through `Seal`, the decoder and the core; the core's answer is
-performed before the next one is read. Only streams and seeds need tasks, and a task group owns them all.
+Each datagram is decrypted, decoded and handled directly in the loop's callback, and its effects are performed before
+the next one is read. Only streams and seeds need tasks, and one task group owns them all.
 """
 
 from __future__ import annotations
@@ -67,26 +67,31 @@ Phase = Literal["starting", "searching", "member", "leaving", "closed"]
 _STREAM_TIMEOUT_S = 5.0
 _BIND_TRIES = 16
 _EXCHANGES_AFTER_ISOLATION = 3
-_RECEIVE_BUFFER_BYTES = 1 << 20  # a burst from a few hundred members while the loop is busy
+_RECEIVE_BUFFER_BYTES = 1 << 20  # absorbs a burst from a few hundred members while the loop is busy
 
 
 class GossipStatus(Struct, frozen=True):
-    """Where this member stands, for people."""
+    """The status of this member, for display to operators."""
 
     node_id: NodeId
     address: Address | None
     phase: Phase
     live: int
     seeds: tuple[str, ...]
-    join_rounds: int  # rounds of calling the seeds so far
+    join_rounds: int  # rounds of contacting the seeds so far
     join_error: str  # why the last round failed; "" when it did not
     conflict: str  # the two addresses that claim our id; "" when there are none
 
 
 class GossipStats(Struct, frozen=True):
-    """Totals since the start. `dropped` counts packets by reason: those of `seal.REASONS`, `malformed`
-    (authentic, but not ours to read), `outsider` (by stream, of a member that was shut out), `unknown_message` (a
-    single message of a newer version was skipped), `unsent` (the operating system refused)."""
+    """The traffic totals since startup.
+
+    `dropped` counts packets by reason. In addition to `encryption.REASONS`, these are:
+    - `malformed`: authenticated, but invalid.
+    - `outsider`: a stream message from an excluded member.
+    - `unknown_message`: a single message from a newer version was skipped.
+    - `unsent`: the operating system did not send it.
+    """
 
     core: MembershipStats
     received: int
@@ -97,14 +102,16 @@ class GossipStats(Struct, frozen=True):
 
 
 class Gossip:
-    """A member on a UDP socket and streams of the same port number.
+    """One running member, with a UDP socket and streams on the same port number.
 
-    Use as `async with Gossip(...) as gossip:`; leaving the block closes the sockets, after `leave` others
-    have been told. Entering waits until a seed has answered or all calls to them have failed. It raises IdConflict when
-    another live process has our id, OSError when the port cannot be bound; that no seed answers is not an
-    error: the calls go on, `status()` says so. A later failure cancels the block and is raised from it.
+    Use it as `async with Gossip(...) as gossip:`. Exiting closes the sockets, so call `leave` first to notify the other
+    members.
 
-    `on_event` is called after each change of a member, in order, outside the core; it must not block.
+    Entering waits until a seed has responded or all have failed. It raises `IdConflict` if another live process has our
+    id, and `OSError` if the port cannot be bound. Unreachable seeds are not an error: retries continue, and `status()`
+    shows them. A later failure cancels the block and is raised from it.
+
+    `on_event` is called after each member change, in order and outside the core. It must not block.
     """
 
     def __init__(
@@ -124,8 +131,11 @@ class Gossip:
         rng: random.Random | None = None,
         place_of: RegionOf | None = None,
     ) -> None:
-        """`advertise_host` is what others use to reach us, a numeric address; needed when `bind` is a
-        wildcard. `place_of`: for members that stand far apart, see `distance.py`. Raises SettingsInvalid."""
+        """Validate the configuration, without opening sockets. Raises `SettingsInvalid`.
+
+        `advertise_host` is the numeric address at which peers reach this node. It is required if `bind` is a wildcard.
+        `place_of` maps metadata to a region (see `distance.py`).
+        """
         host = advertise_host or bind.host
         try:
             if ipaddress.ip_address(host).is_unspecified:
@@ -147,20 +157,18 @@ class Gossip:
         self._on_event = on_event
         self._resolve = resolve
         self._place_of = place_of
-        self._rng = rng or random.Random(secrets.randbits(128))  # noqa: S311 - whom to tell
+        self._rng = rng or random.Random(secrets.randbits(128))  # noqa: S311 - only picks peers
         self._cipher = PacketCipher(keyring, cluster_id, session=os.urandom(SESSION_BYTES))
         self._core: Membership | None = None
-        self._transports: dict[bool, asyncio.DatagramTransport] = {}  # by whether they are for IPv6
+        self._transports: dict[bool, asyncio.DatagramTransport] = {}  # the key is True for IPv6
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
         self._tasks = asyncio.TaskGroup()
         self._background: set[asyncio.Task[object]] = set()
         self._failure: asyncio.Future[None] | None = None
         self._excluded: set[NodeId] = set()
-        self._stream_only: set[NodeId] = set()  # whose datagrams do not come, as the log says already
-        self._allowed_addresses: set[Address] | None = (
-            None  # while it is silent: the only ones that it has to do with
-        )
+        self._stream_only: set[NodeId] = set()  # members already logged as unreachable by UDP
+        self._allowed_addresses: set[Address] | None = None  # set by `keep_among`
         self._joined = asyncio.Event()
         self._spread = asyncio.Event()
         self._phase: Phase = "starting"
@@ -170,7 +178,7 @@ class Gossip:
         self._dropped: Counter[str] = Counter()
         self._received = self._received_bytes = self._sent = self._sent_bytes = 0
 
-    # Life.
+    # Lifecycle.
 
     async def __aenter__(self) -> Self:
         await self._open_sockets()
@@ -187,7 +195,7 @@ class Gossip:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Close: timer, tasks, sockets, in this order. Raises what ended a background task."""
+        """Stop the timer, the tasks and the sockets, in that order. Re-raises a background task's error."""
         self._phase = "closed"
         if self._timer is not None:
             self._timer.cancel()
@@ -211,8 +219,10 @@ class Gossip:
             await asyncio.sleep(0)  # the transport calls connection_lost in the next step
 
     async def leave(self, timeout_s: float = 3.0) -> bool:
-        """Tell the others that we go; True when it was told as often as an update is told, False when
-        `timeout_s` was too short. Leave the `async with` block afterwards."""
+        """Announce that this node is leaving. Exit the `async with` block afterwards.
+
+        Return True if the announcement was fully disseminated, or False if `timeout_s` expired first.
+        """
         core, loop = self._running(), asyncio.get_running_loop()
         self._phase = "leaving"
         self._spread.clear()
@@ -223,44 +233,44 @@ class Gossip:
         return core.has_spread
 
     async def wait_joined(self) -> None:
-        """Return once we have announced ourselves to the cluster (at once for a node without seeds)."""
+        """Wait until this node has announced itself to the cluster. Without seeds, that is immediate."""
         await self._joined.wait()
 
-    # What may be read and said.
+    # Public interface.
 
     @property
     def address(self) -> Address:
-        """Where others reach us."""
+        """The address that this node advertises."""
         return self._running().me.address
 
     def members(self) -> MemberSnapshot:
-        """All rows at this moment, tombstones included."""
+        """Return a snapshot of all rows, including tombstones."""
         return self._running().members(asyncio.get_running_loop().time())
 
     def live_members(self) -> list[Member]:
-        """Alive and suspect members, ourselves included."""
+        """Return the alive and suspect members, including this node."""
         return [row for row in self.members() if is_live(row)]
 
     def get(self, node_id: str) -> Member | None:
         return self._running().get(NodeId(node_id))
 
     def set_meta(self, meta: bytes) -> None:
-        """Spread new metadata. Raises MetaTooLarge."""
+        """Announce new metadata. Raises `MetaTooLarge`."""
         self._process_effects(self._running().announce(asyncio.get_running_loop().time(), meta=meta))
 
     def exclude(self, node_id: str) -> None:
-        """This node is no member any more; see `Membership.exclude`. May come before the sockets are open."""
+        """Ignore a removed node from now on (see `Membership.exclude`). May be called before the sockets open."""
         self._excluded.add(NodeId(node_id))
         if self._core is not None and self._phase != "closed":
             self._process_effects(self._core.exclude(asyncio.get_running_loop().time(), NodeId(node_id)))
 
     def probe_soon(self, node_id: str) -> None:
-        """The owner has lost touch with this member; see `Membership.doubt`."""
+        """Report lost contact with a member, so that it is probed next. See `Membership.probe_soon`."""
         if self._core is not None and self._phase != "closed":
             self._process_effects(self._core.probe_soon(asyncio.get_running_loop().time(), NodeId(node_id)))
 
     def on_reconnected(self, node_id: str) -> None:
-        """The owner is in touch with this member again; see `Membership.greet`."""
+        """Report regained contact with a member. See `Membership.on_reconnected`."""
         if self._core is not None and self._phase != "closed":
             self._process_effects(
                 self._core.on_reconnected(asyncio.get_running_loop().time(), NodeId(node_id))
@@ -271,8 +281,10 @@ class Gossip:
         return None if self._core is None else self._core.round_trip_s(NodeId(node_id))
 
     def keep_among(self, node_ids: Collection[str] | None) -> None:
-        """Drop all that comes from others than these members, or would go to them. None: no longer; then some of those
-        are called at once, as each side takes the other for dead."""
+        """Drop all traffic except with the given members, or lift the restriction with None.
+
+        Lifting it starts exchanges with a few of the other members, because each side considers the other dead.
+        """
         rows, before = self.members(), self._allowed_addresses
         self._allowed_addresses = (
             None if node_ids is None else {row.address for row in rows if row.node_id in node_ids}
@@ -319,7 +331,7 @@ class Gossip:
                 break
             except OSError:
                 await self._streams.close()
-                if self._bind.port or not last:  # else the system chose the port: let it choose another
+                if self._bind.port or not last:  # for port 0, retry with another port
                     raise
         self._core = Membership(
             node_id=self._node_id,
@@ -346,7 +358,9 @@ class Gossip:
             self._transports[sock.family == socket.AF_INET6] = transport
 
     def on_datagram(self, packet: bytes, source: Address) -> None:
-        """A datagram came. Whatever it holds, nothing is raised: a fault of ours ends the member instead."""
+        """Handle an incoming datagram. Never raises: bad packets are dropped, and an internal error stops
+        the member.
+        """
         if self._allowed_addresses is not None and source not in self._allowed_addresses:
             return
         self._received += 1
@@ -370,14 +384,13 @@ class Gossip:
             self._fail(error)
 
     def on_unsent(self) -> None:
-        """The system reported that a datagram did not go out or found nobody (ICMP)."""
+        """Count a datagram that could not be sent or was reported as undeliverable (ICMP)."""
         self._dropped["unsent"] += 1
 
     def _respond(self, packet: bytes) -> bytes | None:
-        """A request came by stream; None when it is not from a member."""
-        if (
-            self._core is None or self._phase == "closed"
-        ):  # the port is open a moment before the member is there
+        """Return the response to a stream request, or None if it is not a valid request from a member."""
+        # the port opens just before the core is created
+        if self._core is None or self._phase == "closed":
             return None
         request = self._decode_stream_packet(packet)
         if request is None:
@@ -440,7 +453,7 @@ class Gossip:
                     raise AssertionError("an answer outside of a stream request")
 
     def _process_effects(self, effects: Sequence[Effect]) -> None:
-        """Perform, and wake when the core next wants it."""
+        """Perform the effects, and set the timer to the core's next deadline."""
         self._perform(effects)
         self._arm_timer()
 
@@ -451,7 +464,7 @@ class Gossip:
         packet = self._cipher.encrypt(encode_datagram(effect.messages))
         self._sent += 1
         self._sent_bytes += len(packet)
-        if transport is None:  # an IPv6 address, and this member has IPv4 only; or the other way round
+        if transport is None:  # no socket for this address family
             self.on_unsent()
         elif not transport.is_closing():
             transport.sendto(packet, tuple(effect.address))
@@ -473,7 +486,7 @@ class Gossip:
             self._on_event(event)
 
     def _warn_stream_only(self, member: NodeId) -> None:
-        """Once, until something changes about the member: every probe finds it again."""
+        """Warn that a member is unreachable by UDP. The warning repeats only after the member changes."""
         if member in self._stream_only:
             return
         self._stream_only.add(member)
@@ -512,19 +525,19 @@ class Gossip:
             self._timer.cancel()
             self._timer = None
         if deadline is not None:
-            self._timer_at = deadline  # a loop may give a handle that does not tell (uvloop, of what is due)
+            self._timer_at = deadline  # uvloop's handle has no time if it is already due
             self._timer = asyncio.get_running_loop().call_at(deadline, self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer = None
         core, loop = self._running(), asyncio.get_running_loop()
         try:
-            # The loop may wake up to its clock's resolution early; the core wants its deadline reached.
+            # The loop may fire up to one clock tick early, but the core acts only at or after its deadline.
             self._process_effects(core.on_tick(max(loop.time(), core.next_deadline() or 0.0)))
         except Exception as error:
             self._fail(error)
 
-    # Tasks: streams, seeds, the failure that ends us.
+    # Tasks: streams, seeds and fatal errors.
 
     def _start(self, work: Coroutine[Any, Any, object], name: str) -> asyncio.Task[object]:
         background = self._tasks.create_task(work, name=name)
@@ -533,7 +546,7 @@ class Gossip:
         return background
 
     async def _request(self, address: Address, request: Request) -> bool:
-        """One request and its answer, or its failure, into the core; whether another member answered."""
+        """Send a stream request and pass the outcome to the core. Return whether another process responded."""
         core, loop = self._running(), asyncio.get_running_loop()
         response: Request | Response | None = None
         try:
@@ -558,7 +571,7 @@ class Gossip:
         return (response.source, response.instance) != (request.source, request.instance)
 
     async def _join_first(self) -> None:
-        """Until a seed has answered or a round of calls has failed; the rest goes on in the background."""
+        """Wait until the join succeeds or the first round fails. Retries continue in the background."""
         if not self._seeds:
             self._process_effects(self._running().establish(asyncio.get_running_loop().time()))
             return
@@ -574,7 +587,7 @@ class Gossip:
         while not self._joined.is_set():
             delay_s = retry_delay_s(self._join_rounds, self._rng)
             log.log(
-                logging.WARNING if self._join_rounds == 1 else logging.DEBUG,  # who owns us knows `status()`
+                logging.WARNING if self._join_rounds == 1 else logging.DEBUG,  # see also `status()`
                 "no seed answered; trying on",
                 extra={
                     "event": "gossip.searching",
@@ -592,8 +605,11 @@ class Gossip:
                 await self._call_round()
 
     async def _call_round(self) -> None:
-        """Call all seeds but ourselves. When each of them names us, and nobody else answers, we are the first member:
-        a name may have several addresses of ours, or those of all members."""
+        """Contact the seeds, except for this node's own address.
+
+        If no one else responds and every seed's addresses include ours, this node becomes the first member. A seed name
+        may resolve to several of our own addresses, or to those of all members.
+        """
         core = self._running()
         own = core.me.address
         self._join_rounds += 1
@@ -608,13 +624,13 @@ class Gossip:
             if all(own in each for each in found):
                 self._process_effects(core.establish(asyncio.get_running_loop().time()))
         elif not self._joined.is_set():
-            # Our id is being found out about; that takes a few probes and ends in a join or a conflict.
+            # An id conflict check is running. After a few probes, it ends in a join or a conflict.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(4 * self._settings.probe_period_s):
                     await self._joined.wait()
 
     async def _call_absent_seeds(self) -> None:
-        """Call one seed that is no live member: it may stand on the other side of a healed partition."""
+        """Contact one seed that is not a live member. It may be on the other side of a healed partition."""
         core = self._running()
         present = {row.address for row in self.members() if is_live(row)}
         absent = sorted({address for found in await self._resolve_seeds() for address in found} - present)
@@ -622,7 +638,7 @@ class Gossip:
             await self._request(self._rng.choice(absent), core.open_exchange())
 
     async def _resolve_seeds(self) -> list[Sequence[Address]]:
-        """Per seed its addresses; none for a name that does not resolve now."""
+        """Return the addresses of each seed, which are empty for a name that does not resolve."""
         return await asyncio.gather(*(self._resolve_seed(host, port) for host, port in self._seed_targets))
 
     async def _resolve_seed(self, host: str, port: int) -> Sequence[Address]:
@@ -650,7 +666,7 @@ class Gossip:
 
 
 class _DatagramProtocol(asyncio.DatagramProtocol):
-    """asyncio's side of the socket."""
+    """Forwards asyncio's socket callbacks to `Gossip`."""
 
     def __init__(self, gossip: Gossip) -> None:
         self._gossip = gossip

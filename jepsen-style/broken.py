@@ -176,9 +176,8 @@ def wall_clock_lease() -> None:
         return index
 
     Raft.read_barrier = read_barrier  # type: ignore[method-assign]
-    leader_role.has_quorum = lambda agreeing, voters: (
-        True
-    )  # else it stops leading before anybody else can begin
+    # else it stops leading before anybody else can begin
+    leader_role.has_quorum = lambda agreeing, voters: True
 
 
 def late_mark() -> None:

@@ -1,24 +1,23 @@
-"""The node: where raft, gossip, workflow, the API and the workers are put together.
+"""The node, which combines Raft, gossip, the workflow language, the API and the workers in one program.
 
-Each folder has one job, and imports only what is below it here:
+Each folder has one job. The upper layers come first:
 
-    process/      one node in its process: settings, start and stop, signals
-    features/     what people use, a folder for each: its API, what it asks of the leader, what it keeps
-    graphql/      the process that resolves GraphQL; it asks the API for everything
-    sampling/     trials on samples, which several features start
-    api/          HTTP: sockets, bodies, answers, errors; no route
-    cluster/      who is there, votes and leads; how any node answers for all
-    coordinator/  the replicated state of all executions, and what the leader does for it
-    worker/       runner processes, in which the steps of workflows run
-    links/        the websockets between nodes
-    identity/     the cluster's certificates, and how a node joins
-    telemetry/    logs, metrics and traces
-    values/       big and sealed values inside others
+    process/        one node process: settings, startup, shutdown and signals
+    features/       one folder per user-facing feature, with its routes, leader queries and state
+    api/            the HTTP server: sockets, bodies, responses and errors, but no routes
+    cluster/        membership, leadership, and request forwarding to the leader
+    coordinator/    the replicated state of all executions, and the leader's scheduling
+    worker/         the runner processes that run workflow steps
+    authorization/  roles, permissions and access policies
+    peers/          the websocket connections between nodes
+    identity/       the cluster's certificates and the join protocol
+    telemetry/      logs, metrics and traces
+    values/         large and encrypted values that are embedded in other values
+    language/       the workflow language
 
-Here are the words that all of them share: `errors.py`, `caller.py` (who asks), `tenants.py` (what is there for them),
-`clocks.py`, `inquiry.py` (what is asked of the tables of analytics), and what the machine has to be asked for. They
-import nothing of ours.
+A layer does not import from the layers above it. All layers share the modules in this folder, such as `errors.py`,
+`caller.py` (the authenticated caller), `tenants.py` (tenant isolation), `clocks.py` and `analytics_query.py`.
 
-Follow a request: `features/executions/` -> `cluster/` (any node answers, the leader decides) -> `coordinator/` ->
-`links/` -> `worker/`. docs/architecture.md has the pictures.
+To follow a request, read `features/executions/lifecycle/`, then `cluster/` (any node accepts it, and the leader
+decides), `coordinator/`, `peers/` and `worker/`. docs/architecture.md has diagrams.
 """

@@ -1,16 +1,19 @@
-"""What any feature may ask of the tables of analytics, whose columns are in its manual. An inquiry is written once, in
-the `inquiries.py` of a feature or of a folder in it:
+"""The base class and result types for queries on the analytics tables.
 
-    class CountFailed(Inquiry[int], frozen=True):
+The analytics manual lists the columns. Define a query in the `analytics_queries.py` of a feature or of one of its
+sub-packages:
+
+    class CountFailed(AnalyticsQuery[int], frozen=True):
         workflow: str
 
-        def answer(self, tables: Tables) -> int:
+        def answer(self, tables: AnalyticsTables) -> int:
             return tables.rows("SELECT count(*) FROM executions WHERE workflow = ? AND …", self.workflow)[0][0]
 
-and asked by `await asked(call, CountFailed("order"))` (api/tables.py), on any node. It is answered on a voter, in a
-process that sees nothing but the rows that the caller may read. Inquiries and answers travel between nodes of different
-versions: names are never reused, new fields have defaults. A node imports these modules too, and so they import DuckDB
-within `answer`, or not at all.
+Any node can submit it through node/api/shared/analytics.py. It runs on a voter, in a process that sees only the rows
+that the caller may read.
+
+Queries and results are sent between nodes of different versions, so never reuse a name, and give new fields defaults.
+The node process imports these modules too, so they may import DuckDB only inside `answer`.
 """
 
 from __future__ import annotations
@@ -24,38 +27,44 @@ from msgspec import Struct
 A = TypeVar("A")
 
 query_s_max: Final = 30.0
-"""Then its process is killed."""
+"""The time after which a query's process is killed."""
 
 
 class AnalyticsTables(Protocol):
-    """The views `executions`, `steps` and `waits`, of the rows that the caller may read."""
+    """The views `executions`, `steps` and `waits`, restricted to the rows that the caller may read."""
 
     now: float
     """Cluster time."""
 
     def rows(self, sql: str, *values: Any) -> list[tuple[Any, ...]]:
-        """Of a statement of our own. A time is to be selected as a number, by `epoch`, and given by `to_timestamp`."""
+        """Run a trusted statement and return its rows. Select times with `epoch`, and pass them with
+        `to_timestamp`.
+        """
 
 
 class AnalyticsQuery(Struct, Generic[A], frozen=True, tag=True, tag_field="inquiry"):
-    """It changes nothing, and may be asked again."""
+    """A read-only query on the analytics tables, which is safe to retry."""
 
     s_max: ClassVar[float] = query_s_max
     needs_tables: ClassVar[bool] = True
-    """False: it only wants a process with DuckDB and a folder, and is answered on the node that is asked."""
+    """False if the query needs only a DuckDB process and a folder. It then runs on the node that received it."""
 
     def period(self) -> tuple[float, float]:
-        """Executions that ended outside of it do not matter: files of other days are not opened, other gaps not
-        named."""
+        """Return the range of execution end times that the query covers.
+
+        Files outside this range are not opened, and gaps outside it are not reported.
+        """
         return -math.inf, math.inf
 
     def answer(self, tables: Any) -> A:
-        """`tables`: a `Tables`, of which analytics itself knows more. What it raises of `node.errors` the asker
-        gets."""
+        """Run the query. Errors from `node.errors` are passed on to the caller.
+
+        `tables` is an `AnalyticsTables`. The analytics feature's own queries use additional members of it.
+        """
         raise NotImplementedError
 
     def withheld(self, tables: Any, answer: A) -> tuple[WithheldValue, ...]:
-        """Return the values that are withheld from the rows behind the answer. Most inquiries read no such values."""
+        """Return the values that are withheld from the result's source rows. Most queries read no such values."""
         return ()
 
 
@@ -68,13 +77,15 @@ class WithheldValue(Struct, frozen=True):
 
 
 class TenantScope(Struct, frozen=True):
-    """The rows of a tenant; None: of all. Of these a caller gets the workflows that rules let them read."""
+    """Selects the rows of one tenant, or of all if None. Policies further restrict the workflows that a
+    caller sees.
+    """
 
     tenant: str | None
 
 
 class DataGap(Struct, frozen=True):
-    """Executions that ended in this time may be missing. `why`: one of WHY_MISSING."""
+    """A period whose finished executions may be missing from the tables. `why` is a key of `GAP_REASONS`."""
 
     since: float
     until: float
@@ -97,7 +108,7 @@ GAP_REASONS = {
 
 
 class Freshness(Struct, frozen=True):
-    """Everything that ended up to `complete_until` is in an answer, but for the gaps. `node` has given it."""
+    """Describes how complete a result from `node` is: it covers everything up to `complete_until`, except `gaps`."""
 
     node: str
     complete_until: float
@@ -106,7 +117,7 @@ class Freshness(Struct, frozen=True):
 
 
 class AnalyticsResult(Struct, Generic[A], frozen=True):
-    """What an inquiry has given."""
+    """The result of an analytics query, with its freshness."""
 
     value: A
     freshness: Freshness
@@ -114,6 +125,6 @@ class AnalyticsResult(Struct, Generic[A], frozen=True):
 
 @cache
 def result_type_of(kind: type[AnalyticsQuery[Any]]) -> Any:
-    """The type of its answer."""
+    """Return the result type that a query class declares."""
     [answer] = get_args(kind.__orig_bases__[0])  # type: ignore[attr-defined]
     return answer

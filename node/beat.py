@@ -1,8 +1,8 @@
-"""The beat on which a node does what it does again and again.
+"""Aligns a node's periodic tasks to a shared one-second tick, called the beat.
 
-Waking up costs an idle process more than any of its chores. So all of them are due at the same moments, and these are
-the seconds of the wall clock: where the machines' clocks agree, what the others say comes while the node is awake.
-Where they do not, that costs some wake-ups and nothing else.
+Waking up costs an idle process more than any of its periodic tasks, so they all run at the same instants: the whole
+seconds of the wall clock. If the machines' clocks agree, messages from peers also arrive while the node is awake. Clock
+skew only costs a few extra wake-ups.
 """
 
 from __future__ import annotations
@@ -16,21 +16,24 @@ from node import clocks
 BEAT_S: Final = 1.0
 HALF_BEAT_S: Final = BEAT_S / 2
 _EARLY_S: Final = 0.005
-"""A loop may wake so much before a beat, which then counts as come."""
+"""A loop that wakes up to this long before a beat treats the beat as reached."""
 
 
 def phase_s(loop: asyncio.AbstractEventLoop) -> float:
-    """When a beat is, on the clock of this loop. A node's loop says so; with any other it is 0."""
+    """Return the offset of the beats on the loop's clock. It is 0 for any loop but a node's `EventLoop`."""
     return getattr(loop, "phase_s", 0.0)
 
 
 def phase_of_wall_clock() -> float:
-    """The same for a loop that goes by `clocks.awake`, in its whole milliseconds."""
+    """Return the offset of the beats on `clocks.awake`, rounded to whole milliseconds."""
     return round((clocks.awake() - clocks.wall()) % BEAT_S, 3)
 
 
 def next_beat(loop: asyncio.AbstractEventLoop, within_s: float = BEAT_S) -> float:
-    """The last beat within so long. For less than a beat the last half one, for less than that the time's end."""
+    """Return the loop time of the last beat within `within_s` seconds.
+
+    An interval shorter than a beat is aligned to half beats. One shorter than half a beat is not aligned.
+    """
     end = loop.time() + within_s
     if within_s < HALF_BEAT_S:
         return end
@@ -39,7 +42,7 @@ def next_beat(loop: asyncio.AbstractEventLoop, within_s: float = BEAT_S) -> floa
 
 
 async def until_beat(within_s: float = BEAT_S, *, unless: asyncio.Event | None = None) -> None:
-    """Wait for `next_beat`, or until the event is set. It is set afterwards in either case."""
+    """Wait until `next_beat`, or until the event `unless` is set. The event is set afterwards in either case."""
     loop = asyncio.get_running_loop()
     event = unless or asyncio.Event()
     timer = loop.call_at(next_beat(loop, within_s), event.set)

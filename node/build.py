@@ -1,6 +1,7 @@
-"""Which source this is: the commit, told by a file that the build puts into wheel and sdist, or by git in a checkout.
+"""Identifies the commit that this code was built from.
 
-Stands alone: `hatch_build.py` runs it before anything is installed.
+Wheels and sdists contain it in a file, and a checkout gets it from git. This module uses only the standard library,
+because `hatch_build.py` runs it before anything is installed.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ _GIT_TIMEOUT_S: Final = 5.0
 
 @cache
 def build() -> dict[str, str]:
-    """`commit` and its `date`; {} when nothing is known. A commit with `-dirty` was changed before it was built."""
+    """Return the `commit` and its `date`, or {} if unknown. The suffix `-dirty` means uncommitted changes."""
     here = Path(__file__)
     try:
         found: dict[str, str] = json.loads(here.with_name(BUILD_FILE).read_text())
@@ -27,8 +28,8 @@ def build() -> dict[str, str]:
 
 
 def ask_git(root: Path) -> dict[str, str]:
-    """The same of the checkout at `root`; {} for what is none."""
-    if not (root / ".git").exists():  # git itself would also take a repository around it
+    """Return the `commit` and `date` of the checkout at `root`, or {} if it is not a checkout."""
+    if not (root / ".git").exists():  # git would also accept an enclosing repository
         return {}
     try:
         commit = _git(root, "describe", "--always", "--dirty", "--abbrev=40", "--exclude=*")

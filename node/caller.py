@@ -1,14 +1,15 @@
-"""Who asks: the one answer to "who is this, for which tenant, and what may it do" that all parts of a node read.
+"""The authenticated caller of the current request: its identity, tenant and role.
 
-The API server makes a `Caller` of each request that it lets in (node/api/server.py) and sets it for the task that
-serves the request. `current_caller()` gives it wherever that task gets to, and `node.links.calls` carries it to the
-other node when a call is made for it: so the leader's engine sees the same caller as the node that was asked.
+The API server (node/api/server.py) creates a `Caller` for each admitted request and sets it on the task that serves the
+request. `current_caller()` returns it anywhere in that task. `node.peers.rpc` propagates it in RPCs, so the leader's
+engine sees the same caller as the node that received the request.
 
-None means the node itself: timers, the autopilot, the tasks of workers, a command line with the data directory.
+A caller of None means the node itself: timers, the autopilot, worker tasks, or a CLI command that uses the data
+directory.
 
-Rules: whoever begins work that is not the caller's own (a shared batch, a loop that goes on) does it under
-`acting_as(None)`, because a new asyncio task inherits the caller of the one that made it. Starts of executions share
-batches, so they do not read the caller: each `StartRequest` names its tenant.
+A new asyncio task inherits the caller of the task that created it. Work that does not belong to one caller, such as a
+shared batch or a long-running loop, must therefore start under `acting_as(None)`. Execution starts are batched, so they
+do not read the caller; each `StartRequest` names its tenant instead.
 """
 
 from __future__ import annotations
@@ -23,65 +24,76 @@ from msgspec import Struct, structs
 
 DEFAULT_TENANT: Final = "default"
 DRY_RUN: Final = "*"
-"""In the place of a rule, of which none is called so."""
+"""The entry of `Caller.agreed` that indicates a dry run. No policy can have this name."""
 LINK: Final = "link"
-"""How somebody has come who has an address of a question, and no login."""
+"""The authentication method of a caller who uses an approval's signed link instead of a login."""
 RECOVERY: Final = "recovery"
-"""How somebody has come whom no rule binds (node/rights): in the audit log, too."""
+"""The authentication method of a caller who is exempt from policies (node/authorization). The audit log
+shows it too.
+"""
 
 
 class LoggedCaller(Struct, frozen=True, array_like=True, gc=False):
-    """Who has asked for something, as the log has it with each command: nothing is added here."""
+    """The caller fields that are stored with each command in the Raft log. Do not add fields here."""
 
     subject: str
-    """Who, in one printable line: `token:4f1c… (ci)`, `local:alice`, `jwt:alice@example.org`, `cert:robot`."""
+    """A printable identity: `token:4f1c… (ci)`, `local:alice`, `jwt:alice@example.org` or `cert:robot`."""
     tenant: str
-    """The one tenant whose things this request sees and changes."""
+    """The only tenant whose resources this request can read and change."""
     role: str
-    """viewer, operator, author or admin (node/rights/permissions.py). One that is not known permits nothing."""
+    """One of viewer, operator, author or admin (node/authorization/permissions.py). An unknown role permits
+    nothing.
+    """
     method: str
-    """How it was authenticated: `token`, `local`, `jwt`, `certificate`; `none` where authentication is off."""
+    """The authentication method: `token`, `local`, `jwt`, `certificate`, or `none` if authentication is off."""
     address: str = ""
-    """Where the request came from: the other end of its connection, without the port."""
+    """The remote address of the request's connection, without the port."""
     request_id: str = ""
-    """The id that the answer's `X-Request-Id`, problems and log lines have."""
+    """The id that appears in the `X-Request-Id` header, error responses and log lines."""
     everywhere: bool = False
-    """The role holds for every tenant, and so for what belongs to none: nodes, queues, backups."""
+    """Whether the role applies to all tenants, and so to cluster-wide resources such as nodes, queues and backups."""
     groups: tuple[str, ...] = ()
-    """Of a login by OpenID Connect, as its claim has them: approvers may be named by them. They stay out of the log."""
+    """The groups claim of an OIDC login. Approvers can be named by group. Groups are not written to the log."""
 
 
 class Caller(LoggedCaller, frozen=True, array_like=True, gc=False):
-    """An authenticated caller, for one request. It travels between nodes: new fields go to the end, with defaults."""
+    """The authenticated caller of one request. It is sent between nodes, so add new fields last, with defaults."""
 
     login_at: float = 0.0
-    """Unix seconds at which the caller has proved who they are: for a token of the cluster when it was made, for a
-    certificate when it was issued, for the node's own user the moment of the request. 0: never, or not known."""
+    """The Unix time at which the caller authenticated, or 0 if never or unknown.
+
+    This is the creation time of a cluster token, the issue time of a certificate, or the request time for the node's
+    own OS user.
+    """
     asks: str = ""
-    """The permission of the route that they call: what is looked up on the way is judged by it (node/rights)."""
+    """The permission that the called route requires. Lookups during the call are authorized for it
+    (node/authorization).
+    """
     agreed: tuple[str, ...] = ()
-    """Rules whose agreement this call has; DRY_RUN: it changes nothing, and needs none."""
+    """The policies whose required approval this call has. `DRY_RUN` means it changes nothing and needs none."""
     carries: int = 0
-    """Number of the request that this call was, before they agreed."""
+    """The number of the approved change request that this call carries out."""
     carrier: str = ""
-    """Tells this try to carry it out from another one: all that it changes passes, and nothing of the other."""
+    """Identifies this attempt to carry out the change request. Only the changes of one attempt are accepted."""
     issued_at: float = 0.0
-    """Unix seconds at which an issuer has said role and groups: of two logins of a person the later one knows more."""
+    """The Unix time at which the issuer asserted the role and groups. A person's later login takes precedence."""
     signers: tuple[str, ...] | None = None
-    """Who has signed the workflow that this call registers (node/features/workflows); None: it registers none."""
+    """The signers of the workflow that this call registers (node/features/workflows/registry), or None if it registers
+    none.
+    """
     reason: str = ""
-    """Why they look at marked data: it is in the record of what they have seen."""
+    """The caller's stated reason for viewing classified data. It is recorded with each read."""
     wants_masks: bool = False
-    """They ask for masks, also where they may see the values."""
+    """Whether the caller requests masked values even where it may see the real ones."""
     documents_only: bool = False
-    """They may run trusted documents of GraphQL, and ask nothing else."""
+    """Whether the caller is restricted to running trusted GraphQL documents."""
     intervenes: bool = False
     """Whether the call is a manual intervention. Access rules read this as `context.intervention`."""
     parent: str = ""
-    """The workflow whose `sub_workflow` step acts on their behalf. Rules read it as `context.parent`."""
+    """The workflow whose `sub_workflow` step acts for the caller. Policies read it as `context.parent`."""
 
     def as_logged(self) -> LoggedCaller:
-        """As the log has it."""
+        """Return the fields that are stored in the Raft log."""
         return LoggedCaller(
             self.subject,
             self.tenant,
@@ -94,19 +106,21 @@ class Caller(LoggedCaller, frozen=True, array_like=True, gc=False):
 
 
 NODE_SUBJECT: Final = "node"
-"""Who does what nobody has asked for."""
+"""The subject that is recorded for actions that the node takes on its own."""
 
 _current: ContextVar[Caller | None] = ContextVar("thaiyyal_caller", default=None)
 
 
 def current_caller() -> Caller | None:
-    """For whom the running task works; None: for the node itself."""
+    """Return the caller that the running task works for, or None for the node itself."""
     return _current.get()
 
 
 def resolve_actor(claimed: str = "") -> tuple[str, str]:
-    """Who the running task works for, and who else they claim to be: what a request says of that proves nothing. The
-    node itself is believed."""
+    """Return the authenticated subject, and the unverified `claimed` name if it differs.
+
+    Without a caller, the claim comes from the node itself and is trusted.
+    """
     caller = _current.get()
     if caller is None:
         return claimed or NODE_SUBJECT, ""
@@ -117,8 +131,11 @@ _TOKEN: Final = re.compile(r"token:\S+ \((?:console of (.+)@[^@]*|(.+))\)")
 
 
 def person_of(subject: str) -> str:
-    """Who somebody stays from login to login: tokens of one name are one person, and those that `thaiyyal-node console`
-    makes are the user who ran it. What is kept for a person goes by this; rights never do."""
+    """Return an identity for the subject that is stable across logins.
+
+    Tokens with the same name count as one person, and a token from `thaiyyal-node console` counts as the user who ran
+    that command. The result is the key for per-person data. It is never used for authorization.
+    """
     found = _TOKEN.fullmatch(subject)
     if found is None:
         return subject
@@ -126,13 +143,13 @@ def person_of(subject: str) -> str:
 
 
 def set_caller(caller: Caller | None) -> None:
-    """For the rest of the running task, and the tasks that it makes. For the edges where requests come in."""
+    """Set the caller for the rest of the running task and the tasks that it creates. Use this where requests enter."""
     _current.set(caller)
 
 
 @contextlib.contextmanager
 def acting_as(caller: Caller | None) -> Iterator[None]:
-    """The same for a block."""
+    """Set the caller for the duration of a `with` block."""
     before = _current.set(caller)
     try:
         yield
@@ -141,6 +158,6 @@ def acting_as(caller: Caller | None) -> Iterator[None]:
 
 
 def masked_reads() -> contextlib.AbstractContextManager[None]:
-    """For a block whose answers do not go to the caller: marked values in them are masks, and no read is recorded."""
+    """Mask classified values and record no reads, in a block whose results are not shown to the caller."""
     caller = _current.get()
     return acting_as(caller and structs.replace(caller, wants_masks=True))

@@ -1,13 +1,12 @@
-"""The machine's clocks, one for each kind of use. Nobody else in a node decides which one that is.
+"""The machine's clocks, one for each purpose. No other module of a node chooses a system clock.
 
-| clock | goes on while the machine sleeps | for |
-| --- | --- | --- |
-| `awake`, the event loop's | no | how long work may take, whether somebody answers: what did not run is not late |
-| `elapsed` | yes | leases, cluster time with its timers and deadlines, how long something is believed |
-| `wall` | yes, and it is set | calendars, people, certificates |
+- `awake` is the event loop's clock, and stops while the machine is suspended. Use it for timeouts of work and of
+  responses, because something that could not run is not late.
+- `elapsed` continues during suspend. Use it for leases, cluster time with its timers and deadlines, and cache expiry.
+- `wall` continues during suspend and can be set. Use it for calendars, display and certificates.
 
-A timer of the event loop stands on the first. So whoever waits for the second looks again after `LOOK_S` at the latest.
-Both of the first two mean something in one machine only, where all its processes have them alike.
+Event loop timers use `awake`, so code that waits for an `elapsed` deadline must check it at least every `RECHECK_S`.
+Values of `awake` and `elapsed` are comparable between the processes of one machine, but not between machines.
 """
 
 from __future__ import annotations
@@ -17,9 +16,9 @@ from functools import partial
 from typing import Final
 
 RECHECK_S: Final = 1.0
-"""A deadline that came while the machine slept is noticed so long after it woke."""
+"""A deadline that passed during suspend is noticed within this time after the machine resumes."""
 
 awake: Final = time.monotonic
 wall: Final = time.time
 elapsed: Final = partial(time.clock_gettime, getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
-"""Seconds since the machine was started. Only Linux has the first name, and commands import this elsewhere too."""
+"""Seconds since boot. The fallback exists because only Linux has `CLOCK_BOOTTIME`, and the CLI also runs elsewhere."""

@@ -1,26 +1,26 @@
-"""The errors that the node's parts raise to each other and that the API turns into problem+json.
+"""The errors that the node's components raise, and that the API converts to problem+json.
 
     ThaiyyalError
-    ├── RequestInvalid      400/422  the request or the workflow is wrong; `problems` has each place
-    │   └── ExpressionInvalid 422    an expression is wrong, or has no value; `position` is its place
-    ├── Forbidden           403      the caller is known, and may not do that
-    │   ├── AgreementNeeded 403      not before others have agreed; `rules` are those that say so
-    │   ├── LoginTooOld     401      not with a login that is older than `max_age_s`
-    │   ├── Unsigned    403      not without the signatures that a rule asks for
-    │   └── RuleFailed      403      a rule cannot be evaluated, and then nobody may
-    ├── NotFound            404      no such execution, workflow, payload
-    │   └── NoSuchEvent     404      the history has no such event; `last_event` is the last that can be shown
-    ├── Conflict            409      the operation does not fit the state (terminal execution, reused key)
-    │   └── NotRecorded     409      that moment cannot be computed; `last_event`, `exact_until`
-    ├── TooLarge            413      a body, a graph or a value over its limit
-    ├── Overloaded          429      a limit is full; `retry_after_s`, `limit` names it
-    ├── StorageFull         507      the disk is full; nothing was accepted
-    ├── NotLeader           503      this node does not lead now; nothing was accepted
-    ├── Unavailable         503      the engine is starting or stopping; nothing was accepted
-    │   └── KeyMissing      503      this node lacks the master key (node/cluster/vault_keeper.py)
-    └── OutcomeUnknown      503      it may or may not have been accepted: ask, or repeat under the same idempotency key
+    ├── RequestInvalid         400/422  the request or workflow is invalid; see `problems`
+    │   └── ExpressionInvalid  422      an expression is invalid or has no value; see `position`
+    ├── Forbidden              403      the caller is authenticated but not authorized
+    │   ├── AgreementNeeded    403      the policies in `rules` require approval first
+    │   ├── LoginTooOld        401      the login is older than `max_age_s`
+    │   ├── Unsigned           403      signatures that a policy requires are missing
+    │   └── RuleFailed         403      a policy cannot be evaluated, so access is denied
+    ├── NotFound               404      no such execution, workflow or payload
+    │   └── NoSuchEvent        404      the history has no such event; see `last_event`
+    ├── Conflict               409      the current state forbids it (terminal execution, reused key)
+    │   └── NotRecorded        409      the state at an event cannot be computed; see `last_event`, `exact_until`
+    ├── TooLarge               413      a body, graph or value exceeds its limit
+    ├── Overloaded             429      a limit is reached; see `limit`, `retry_after_s`
+    ├── StorageFull            507      the disk is full; nothing was accepted
+    ├── NotLeader              503      this node is not the leader; nothing was accepted
+    ├── Unavailable            503      the engine is starting or stopping; nothing was accepted
+    │   └── KeyMissing         503      this node lacks the master key (node/cluster/vault_manager.py)
+    └── OutcomeUnknown         503      it may have been accepted; check, or retry with the same idempotency key
 
-*Definite* (STYLE §11) means: the operation certainly had no effect, so it may be repeated blindly.
+An error is *definite* (STYLE §11) if the operation certainly had no effect, so that it is always safe to retry.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from typing import ClassVar, Final, TypeVar
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One thing that is wrong with a request: `path` is its place (`nodes[3].data.op`), "" for the whole."""
+    """One validation error. `path` locates it (`nodes[3].data.op`), and is "" for the request as a whole."""
 
     path: str
     message: str
@@ -40,7 +40,7 @@ class Problem:
 
 
 class ThaiyyalError(Exception):
-    """Base of all errors of the node; `code` is stable, clients match on it and never on the text."""
+    """The base class of the node's errors. Clients match on the stable `code`, never on the message."""
 
     code: ClassVar[str] = "internal"
     definite: ClassVar[bool] = False
@@ -52,7 +52,7 @@ class ThaiyyalError(Exception):
 
 
 class RequestInvalid(ThaiyyalError):
-    """The request cannot be carried out as it is written. `status` is 400 for its form, 422 for its meaning."""
+    """The request is invalid. `status` is 400 if it is malformed, and 422 if it is semantically wrong."""
 
     code = "request_invalid"
     definite = True
@@ -68,7 +68,10 @@ class RequestInvalid(ThaiyyalError):
 
 
 class ExpressionInvalid(RequestInvalid):
-    """The `expression` of a request is wrong, or has no value. `position`: in its text, from 0; None: the whole."""
+    """The `expression` of a request is invalid or has no value.
+
+    `position` is a zero-based offset into its text, or None if the error concerns the whole expression.
+    """
 
     def __init__(self, message: str, *, position: int | None = None, field: str = "expression") -> None:
         super().__init__(f"{field}: {message}", problems=[Problem(field, message)])
@@ -76,7 +79,7 @@ class ExpressionInvalid(RequestInvalid):
 
 
 class Forbidden(ThaiyyalError):
-    """The caller is known, and may not do that."""
+    """The caller is authenticated, but not authorized for the operation."""
 
     code = "forbidden"
     definite = True
@@ -84,8 +87,11 @@ class Forbidden(ThaiyyalError):
 
 
 class AgreementNeeded(Forbidden):
-    """The caller may do that once others have agreed: `rules` say so, about `thing`. A call that changes something then
-    waits for them (features/decisions)."""
+    """The policies in `rules` require other people to approve this operation on `thing`.
+
+    A mutating call then becomes a change request that waits for their approval
+    (node/features/approvals/change_requests).
+    """
 
     code = "agreement_needed"
 
@@ -96,7 +102,7 @@ class AgreementNeeded(Forbidden):
 
 
 class LoginTooOld(Forbidden):
-    """The caller may do that within `max_age_s` after they have proved who they are (RFC 9470)."""
+    """The operation requires a login from the last `max_age_s` seconds (RFC 9470)."""
 
     code = "login_too_old"
     http_status = 401
@@ -107,19 +113,19 @@ class LoginTooOld(Forbidden):
 
 
 class Unsigned(Forbidden):
-    """A rule asks for signatures that the workflow has not."""
+    """The workflow lacks signatures that a policy requires."""
 
     code = "unsigned"
 
 
 class RuleFailed(Forbidden):
-    """A rule cannot be evaluated for this call, so nobody can tell whether it forbids it."""
+    """A policy cannot be evaluated for this call, so the call is denied."""
 
     code = "rule_failed"
 
 
 class NotFound(ThaiyyalError):
-    """Nothing is known under this id."""
+    """No resource has this id."""
 
     code = "not_found"
     definite = True
@@ -127,7 +133,7 @@ class NotFound(ThaiyyalError):
 
 
 class NoSuchEvent(NotFound):
-    """The history of an execution has no event of this number. `last_event`: the last that can be shown."""
+    """The execution's history has no event with this number. `last_event` is the last available one."""
 
     def __init__(self, message: str, *, last_event: int) -> None:
         super().__init__(message)
@@ -135,7 +141,7 @@ class NoSuchEvent(NotFound):
 
 
 class Conflict(ThaiyyalError):
-    """The operation does not fit the state that the thing is in."""
+    """The resource's current state does not allow the operation."""
 
     code = "conflict"
     definite = True
@@ -143,8 +149,11 @@ class Conflict(ThaiyyalError):
 
 
 class NotRecorded(Conflict):
-    """A moment of an execution cannot be computed. `last_event`: the last that can, 0: none. `exact_until`: the first
-    event that comes out otherwise than the history has it, if that is the reason."""
+    """The state of an execution at the requested event cannot be computed.
+
+    `last_event` is the last event for which it can be, or 0 if there is none. If replay diverged from the history,
+    `exact_until` is the first event that differs.
+    """
 
     code = "not_recorded"
 
@@ -155,7 +164,7 @@ class NotRecorded(Conflict):
 
 
 class TooLarge(ThaiyyalError):
-    """Something is over a limit of size; the text names the limit and its knob."""
+    """A size limit was exceeded. The message names the limit and its setting."""
 
     code = "too_large"
     definite = True
@@ -163,7 +172,7 @@ class TooLarge(ThaiyyalError):
 
 
 class Overloaded(ThaiyyalError):
-    """A bounded thing is full. `limit` names the bound, `retry_after_s` says when to come back."""
+    """A capacity limit was reached. `limit` names it, and `retry_after_s` says when to retry."""
 
     code = "overloaded"
     definite = True
@@ -176,7 +185,7 @@ class Overloaded(ThaiyyalError):
 
 
 class StorageFull(ThaiyyalError):
-    """The disk has no room; nothing was accepted, everything acknowledged before is kept."""
+    """The disk is full. Nothing was accepted, and all acknowledged data is intact."""
 
     code = "storage_full"
     definite = True
@@ -184,7 +193,7 @@ class StorageFull(ThaiyyalError):
 
 
 class NotLeader(ThaiyyalError):
-    """This node does not lead; nothing was accepted. `leader_id` is who does, as far as known."""
+    """This node is not the leader, and nothing was accepted. `leader_id` is the leader, if known."""
 
     code = "not_leader"
     definite = True
@@ -196,7 +205,7 @@ class NotLeader(ThaiyyalError):
 
 
 class Unavailable(ThaiyyalError):
-    """The engine is starting or stopping, or something else is not there now; nothing was accepted."""
+    """The engine is starting or stopping, or a dependency is temporarily unavailable. Nothing was accepted."""
 
     code = "unavailable"
     definite = True
@@ -220,14 +229,19 @@ _LOCATION_FIELDS: Final = ("last_event", "exact_until", "position")
 
 
 def error_location(error: ThaiyyalError) -> dict[str, int | None]:
-    """Where in a history or an expression it is. From another process an error comes as the first class of its code:
-    so these go by their names."""
+    """Return the fields that locate the error in a history or an expression.
+
+    They are looked up by name, because an error from another process is rebuilt as the base class for its code.
+    """
     return {name: vars(error)[name] for name in _LOCATION_FIELDS if name in vars(error)}
 
 
 def without_frames(error: _E) -> _E:
-    """For one that has become an answer. Frames that hold an error which holds them are freed by the collector alone,
-    and under a flood of refusals that stops the node for a tenth of a second at a time."""
+    """Clear the tracebacks of an error that is returned as a result, and return the error.
+
+    An error and its frames form a reference cycle that only the garbage collector can free. Under a flood of rejected
+    requests, those collections pause the node for about 0.1 s each.
+    """
     error.__traceback__ = None
     for earlier in (error.__cause__, error.__context__):
         if earlier is not None:

@@ -1,4 +1,4 @@
-"""The event loop of nodes and runners: uvloop, with its hands off descriptors that are not its own any more."""
+"""The event loop of nodes and runners: uvloop, with a workaround for a double close of descriptors."""
 
 from __future__ import annotations
 
@@ -11,9 +11,12 @@ from node.beat import phase_of_wall_clock
 
 
 class EventLoop(uvloop.Loop):
-    """uvloop forgets to take a socket's number from it when TLS is broken off before it began, as by a peer that
-    resets the connection. The number would be closed once more when the object goes, and whatever has it by then with
-    it: another connection, or the log."""
+    """A uvloop loop that detaches the socket of a failed connection.
+
+    uvloop does not detach the socket if TLS is aborted before the handshake, for example by a connection reset.
+    Finalizing the socket object would close the descriptor a second time, when it may already belong to another
+    connection or to the log.
+    """
 
     def __init__(self) -> None:
         super().__init__()

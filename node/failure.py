@@ -1,4 +1,4 @@
-"""How an error travels: to another node, and from a process of our own code to its node."""
+"""Serializes errors for transfer to another node, or from a helper process to its node."""
 
 from __future__ import annotations
 
@@ -23,21 +23,21 @@ _DEFAULTS: Final[dict[str, dict[str, Any]]] = {
     errors.Overloaded.code: {"limit": "", "retry_after_s": 1.0},
     errors.NotLeader.code: {"leader_id": None},
 }
-"""Fields of the errors, for answers of versions that leave some out."""
+"""Default values for error fields that other versions may omit."""
 
 
 class SerializedError(Struct, frozen=True, array_like=True, tag=3):
-    """The call, or the rest of the stream, failed with this error."""
+    """The error with which a call, or the rest of a stream, failed."""
 
     id: int
     codes: list[str]
-    """Of the error's class and its bases, most special first."""
+    """The codes of the error's class and its base classes, most specific first."""
     message: str
     fields: dict[str, Any]
 
 
 def serialize_error(call_id: int, error: ThaiyyalError) -> SerializedError:
-    """The error with all fields that are text, numbers, lists of text, or problems."""
+    """Serialize the error with those of its fields that are scalars, lists of scalars, or problems."""
     fields: dict[str, Any] = {}
     for name, value in vars(error).items():
         if name == "message" or name.startswith("_"):
@@ -53,7 +53,7 @@ def serialize_error(call_id: int, error: ThaiyyalError) -> SerializedError:
 
 
 def deserialize_error(failure: SerializedError) -> ThaiyyalError:
-    """The error to raise. One whose class is not known here is the nearest base that is; its code stays."""
+    """Rebuild the error. An unknown class is replaced by its nearest known base class, but keeps its code."""
     known = _classes_by_code()
     found = next((known[code] for code in failure.codes if code in known), ThaiyyalError)
     error = found.__new__(found, failure.message)

@@ -1,4 +1,4 @@
-"""Messages between a node and a process of its own code: four bytes of length, and then msgpack."""
+"""Frames the messages between a node and its helper processes: a four-byte length, followed by msgpack."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ HEAD_BYTES: Final = 4
 
 
 def encode_frame(message: msgspec.Struct) -> bytes:
-    """As it is written."""
+    """Encode the message with its length prefix."""
     data = msgspec.msgpack.encode(message)
     return len(data).to_bytes(HEAD_BYTES, "big") + data
 
 
 def read_from_node() -> bytes:
-    """The next message on stdin, encoded. Ends the process when the node has closed its end."""
+    """Read the next encoded message from stdin. Exit the process if the node has closed the pipe."""
     head = sys.stdin.buffer.read(HEAD_BYTES)
     if len(head) < HEAD_BYTES:
         sys.exit(0)
@@ -25,6 +25,6 @@ def read_from_node() -> bytes:
 
 
 def write_to_node(message: msgspec.Struct) -> None:
-    """On stdout."""
+    """Write a framed message to stdout."""
     sys.stdout.buffer.write(encode_frame(message))
     sys.stdout.buffer.flush()

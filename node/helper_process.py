@@ -1,5 +1,7 @@
-"""A process of our own code that its node talks to by stdin and stdout, in the messages of `framing.py`. Its argument
-is the id of the node's process, and its first message says that it is ready."""
+"""Starts helper processes and exchanges `framing.py` messages with them over stdin and stdout.
+
+A helper gets the node's process id as its argument. Its first message signals that it is ready.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +18,12 @@ from node.worker.settings import helper_process_environment
 
 START_S_MAX: Final = 60.0
 _READY_BYTES_MAX: Final = 1024
-_PIECE_BYTES: Final = 256 * 1024  # copied in one turn of the loop
+_PIECE_BYTES: Final = 256 * 1024  # copied per event loop iteration
 
 
 async def start_helper(module: str) -> Process:
-    """Once it is ready. Raises Unavailable."""
-    try:  # -P: a `workflow.py` in the folder where the node was started must not stand for ours
+    """Start `module` as a helper process and wait until it is ready. Raises `Unavailable`."""
+    try:  # -P: files in the working directory must not shadow our modules
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-m", module, str(os.getpid())),
             stdin=PIPE,
@@ -43,7 +45,7 @@ async def start_helper(module: str) -> Process:
 
 
 async def send_frame(process: Process, frame: bytes) -> None:
-    """Raises EOFError, ConnectionError."""
+    """Write a frame to the helper. Raises `EOFError` or `ConnectionError`."""
     assert process.stdin is not None
     for at in range(0, len(frame), _PIECE_BYTES):
         if process.stdin.is_closing():  # uvloop would raise RuntimeError
@@ -53,7 +55,7 @@ async def send_frame(process: Process, frame: bytes) -> None:
 
 
 async def receive_frame(process: Process, bytes_max: int, *, what: str) -> bytes:
-    """Its next message, encoded. Raises EOFError, and TooLarge, which calls it `what`."""
+    """Read the helper's next encoded message. Raises `EOFError`, or `TooLarge` with `what` in its text."""
     assert process.stdout is not None
     size = int.from_bytes(await process.stdout.readexactly(HEAD_BYTES), "big")
     if size > bytes_max:
@@ -62,7 +64,7 @@ async def receive_frame(process: Process, bytes_max: int, *, what: str) -> bytes
 
 
 async def kill_helper(process: Process) -> None:
-    """Whatever it is doing."""
+    """Kill the helper and wait for it to exit."""
     with contextlib.suppress(ProcessLookupError):
         process.kill()
     await process.communicate()

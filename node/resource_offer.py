@@ -1,4 +1,4 @@
-"""What a node has for steps with `resources`, as it tells each leader."""
+"""The capacity that a node reports to each leader for steps that declare `resources`."""
 
 from __future__ import annotations
 
@@ -8,10 +8,8 @@ from node.language.messages import ResourceSize
 
 
 class ResourceOffer(Struct, frozen=True, array_like=True):
-    """It holds for as long as the node's process lives."""
+    """A node's reservable capacity, which is constant for the life of its process."""
 
-    size: ResourceSize  # what may be reserved: what it has, less what the node itself needs
-    memory_all: int = 0  # without that deduction: no runner has had more
-    why_watched: str = (
-        ""  # what keeps the kernel from holding the limits, and what would change it; "": it does
-    )
+    size: ResourceSize  # total capacity minus the node's own needs
+    memory_all: int = 0  # total memory, an upper bound for any runner's usage
+    why_watched: str = ""  # why the kernel cannot enforce limits, and the fix; "" if it can

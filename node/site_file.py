@@ -1,6 +1,6 @@
-"""What a data directory remembers of where its node stands: the region, and that it is a witness.
+"""Stores a node's region and witness flag in its data directory.
 
-A node without a region has no such file. `--home` is a wish, and is not remembered.
+A node without a region has no such file. `--home` is only a preference, and is not stored.
 """
 
 from __future__ import annotations
@@ -19,21 +19,24 @@ _FILE_BYTES_MAX: Final = 4096
 
 
 class SiteRefused(ThaiyyalError):
-    """The node cannot stand where its options say; nothing was changed."""
+    """The node's options conflict with its stored region or witness flag. Nothing was changed."""
 
     code = "site_refused"
     definite = True
 
 
 class SiteDamaged(ThaiyyalError):
-    """The file is there, and is not what a node wrote."""
+    """The site file exists, but its content is invalid."""
 
     code = "site_damaged"
     definite = True
 
 
 def load_site(data_dir: Path) -> Site | None:
-    """None: the directory is nobody's yet, whatever a first start that failed has left. Raises SiteDamaged, OSError."""
+    """Return the stored site, or None if the directory does not belong to a node yet.
+
+    Leftovers of a failed first start are ignored. Raises `SiteDamaged` or `OSError`.
+    """
     if not any(os.path.exists(data_dir / name) for name in ("security/cluster.json", "security.old", "raft")):
         return None
     path = data_dir / SITE_FILE
@@ -51,7 +54,10 @@ def load_site(data_dir: Path) -> Site | None:
 
 
 def resolve_site(data_dir: Path, requested: Site) -> Site:
-    """With the region that the directory remembers, if `asked` names none. Raises SiteRefused, SiteDamaged, OSError."""
+    """Return the requested site, using the stored region if it names none.
+
+    Raises `SiteRefused`, `SiteDamaged` or `OSError`.
+    """
     known = load_site(data_dir)
     if known is None:
         return requested
@@ -62,7 +68,7 @@ def resolve_site(data_dir: Path, requested: Site) -> Site:
 
 
 def save_site(data_dir: Path, site: Site) -> None:
-    """Durable when it returns. Raises OSError."""
+    """Store the site durably. Raises `OSError`."""
     path = data_dir / SITE_FILE
     if site.region:
         stored = {"region": site.region, **({"witness": True} if site.is_witness else {})}

@@ -1,5 +1,8 @@
-"""Where a node stands. It tells that among its labels, which its join, its reports, gossip and its member's row carry
-anyway: a node without a region says not a byte more, and to an earlier release these are labels like any other."""
+"""A node's site: its region, its witness flag and its preferred home region.
+
+The site is encoded in reserved labels, which join requests, reports, gossip and member rows already carry. A node
+without a region therefore sends nothing extra, and older releases treat these labels like any others.
+"""
 
 from __future__ import annotations
 
@@ -16,33 +19,33 @@ MAY_BE_CUT_OFF: Final = (
     "This region may only be cut off while the others go on, and a recovery would then make a second cluster: ask "
     "a node of another region first."
 )
-"""Said of a node without a majority, wherever `recover` is named."""
+"""The warning that accompanies every suggestion to run `recover` on a node without a quorum."""
 
 
 class Site(NamedTuple):
-    """As the options of `start` say it."""
+    """The region settings of a node, from the options of `start`."""
 
-    region: str = ""  # "": it names none
-    is_witness: bool = False  # it has the role of a voter, runs nothing, and does not stay leader
-    home: str = ""  # the region in which it wants the leader; "": where most work is
+    region: str = ""  # "" if not set
+    is_witness: bool = False  # votes, but runs no steps and does not stay leader
+    home: str = ""  # preferred region for the leader; "" means the busiest one
 
     def labels(self) -> dict[str, str]:
-        """What is told beside the user's own."""
+        """Return the reserved labels that encode this site."""
         reserved = {REGION: self.region, WITNESS: "yes" if self.is_witness else "", HOME: self.home}
         return {name: value for name, value in reserved.items() if value}
 
     def to_document(self) -> dict[str, str | bool]:
-        """As fields of a document: those that are set."""
+        """Return the fields that are set, for use in a JSON document."""
         fields: dict[str, str | bool] = {"region": self.region, "witness": self.is_witness, "home": self.home}
         return {name: value for name, value in fields.items() if value}
 
 
 NO_SITE: Final = Site()
-"""Of a node without any of these options."""
+"""The site of a node that has no region options."""
 
 
 def site_of(labels: Mapping[str, str]) -> Site:
-    """Of a member, a worker or a neighbour. What is no name of a region counts as none: it is another node's word."""
+    """Decode a site from a node's labels. Invalid region names are ignored, because they come from another node."""
     if REGION not in labels:
         return NO_SITE
     return Site(
@@ -60,7 +63,7 @@ def _valid_region_or_empty(name: str) -> str:
 
 
 def check_site(labels: Mapping[str, str], *, role: str, slots: int) -> None:
-    """Raises ValueError for what no options of `start` stand for."""
+    """Raise `ValueError` if no valid options of `start` could produce these labels."""
     for name in (REGION, HOME):
         if name in labels:
             checked_region(labels[name])
@@ -71,7 +74,10 @@ def check_site(labels: Mapping[str, str], *, role: str, slots: int) -> None:
 
 
 def describe_site_conflict(who: str, before: Site, now: Site) -> str:
-    """Why a node cannot come back so, and what to do; "" when it can. One without a region may get one."""
+    """Explain why a node cannot restart with a changed site and what to do, or return "" if it can.
+
+    A node without a region may be given one.
+    """
     rejoin_hint = "let it leave (`thaiyyal-node leave`), and join with an empty --data-dir and a new token"
     if before.region and now.region != before.region:
         where = f"in {now.region}" if now.region else "without a region"
@@ -90,5 +96,5 @@ def describe_site_conflict(who: str, before: Site, now: Site) -> str:
 
 
 def user_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Those of `--labels`: what people are shown as labels."""
+    """Return the labels from `--labels`, without the reserved ones."""
     return {name: value for name, value in labels.items() if name not in _NAMES}

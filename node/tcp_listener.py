@@ -1,4 +1,4 @@
-"""A TCP server on one address, or on all of this machine: `::` is IPv4 and IPv6, by a socket for each."""
+"""A TCP server on one address or on all interfaces. The host `::` binds one IPv4 and one IPv6 socket."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gossip.dual_stack import bind_dual_stack, close_all, is_dual_stack_wildcard
 
 
 class TcpListener:
-    """What listens, as one. Made by `listen`."""
+    """A group of asyncio servers that act as one. Created by `listen`."""
 
     def __init__(self, servers: list[asyncio.Server], host: str) -> None:
         self._servers = servers
@@ -19,17 +19,17 @@ class TcpListener:
         self.host: str = "::" if is_dual_stack_wildcard(host) else bound_host
 
     async def start_serving(self) -> None:
-        """Take connections."""
+        """Start accepting connections."""
         for server in self._servers:
             await server.start_serving()
 
     def close(self) -> None:
-        """Take no more."""
+        """Stop accepting connections."""
         for server in self._servers:
             server.close()
 
     async def wait_closed(self) -> None:
-        """Until the connections are gone, too, where Python waits for that."""
+        """Wait until the servers are closed. Some Python versions also wait for the open connections."""
         for server in self._servers:
             await server.wait_closed()
 
@@ -37,7 +37,7 @@ class TcpListener:
 async def listen(
     connected: Callable[[], asyncio.BaseProtocol], host: str, port: int, **options: Any
 ) -> TcpListener:
-    """As `create_server` does it, with its options. Raises OSError."""
+    """Create a listener, passing `options` to `loop.create_server`. Raises `OSError`."""
     loop = asyncio.get_running_loop()
     if not is_dual_stack_wildcard(host):
         return TcpListener([await loop.create_server(connected, host, port, **options)], host)

@@ -1,7 +1,7 @@
-"""The wall between tenants: what a caller sees, and how names of one tenant are kept apart from equal ones of others.
+"""Tenant isolation: visibility checks, and keys that keep equal names of different tenants apart.
 
-Whoever looks something up for a caller asks `may_see` first, and says the same of what is another tenant's as of what
-does not exist. Work of the node itself (no caller) sees everything.
+Code that looks up a resource for a caller must check `may_see` first, and must report another tenant's resource as not
+found. The node's own work has no caller and sees everything.
 """
 
 from __future__ import annotations
@@ -10,34 +10,34 @@ from typing import Final
 
 from node.caller import DEFAULT_TENANT, current_caller
 
-_SEPARATOR: Final = "/"  # in no name of a tenant
+_SEPARATOR: Final = "/"  # cannot occur in a tenant name
 
 
 def may_see(tenant: str) -> bool:
-    """Is what belongs to this tenant there for the present caller?"""
+    """Return whether the current caller may see this tenant's resources."""
     caller = current_caller()
     return caller is None or caller.tenant == tenant
 
 
 def visible_tenant() -> str | None:
-    """The only tenant that is there for the present caller; None: all of them."""
+    """Return the only tenant that the current caller can see, or None if it can see all."""
     caller = current_caller()
     return None if caller is None else caller.tenant
 
 
 def own_tenant() -> str:
-    """Whose the names are that the present caller uses."""
+    """Return the tenant in which the current caller's names are resolved."""
     return visible_tenant() or DEFAULT_TENANT
 
 
 def key_of(tenant: str, name: str) -> str:
-    """A name as it is kept among those of all tenants. Those of the default tenant stay as they are, if they can."""
+    """Return the cluster-wide key for a tenant's name. The default tenant gets no prefix if that is unambiguous."""
     if tenant == DEFAULT_TENANT and _SEPARATOR not in name:
         return name
     return f"{tenant}{_SEPARATOR}{name}"
 
 
 def name_of(key: str) -> tuple[str, str]:
-    """(tenant, name) of `key_of`."""
+    """Split a key from `key_of` into (tenant, name)."""
     tenant, between, name = key.partition(_SEPARATOR)
     return (tenant, name) if between else (DEFAULT_TENANT, key)

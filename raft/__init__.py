@@ -1,17 +1,18 @@
-"""A replicated log as a library: it cannot lose what it acknowledged.
+"""A Raft library: a replicated log that never loses an acknowledged entry.
 
-For one group of 1, 3, 5 or 7 voters and any number of learners. Knows nothing of what the commands mean.
-Begin with `driver.Raft` (how it is used) or `core.Core` (how it works).
+It runs one group of 1, 3, 5 or 7 voters and any number of learners, and treats commands as opaque bytes. Start with
+`driver.Raft` (how to use it) or `core.Core` (how it works).
 
-- `core.py`: the protocol, pure: events and time in; writes, messages and effects out. `elections.py`, `leading.py`,
-  `following.py`, `reads.py`, `log.py`, `progress.py` and `quorum.py` are its parts, `messages.py` the wire.
-- `storage_api.py`: what core and driver ask of storage; `journal.py` and `snapshots.py` fill it.
-- `driver.py`: the asyncio shell, with `proposals.py`, `readers.py`, `snapshotting.py` and `membership.py`;
-  `machine.py`: what a user gives and gets; `recovery.py`: from disk to a running core; `transport.py`: how frames
-  travel; `workers.py`: threads for the disk.
+- `core.py`: the protocol, without I/O. It turns events and time into writes, messages and effects. Its parts are
+  `elections.py`, `leader_role.py`, `follower_role.py`, `reads.py`, `wan.py`, `log.py`, `progress.py` and `quorum.py`.
+- `messages.py`, `transport.py`: the wire format, and the delivery of frames.
+- `storage_api.py`: the storage interfaces, implemented by `journal.py` and `snapshots.py`.
+- `driver.py`: runs the core on asyncio, with `proposals.py`, `readers.py`, `snapshot_manager.py` and `membership.py`.
+- `machine.py`: the state machine interface, events and status.
+- `recovery.py`: rebuilds a core from disk. `workers.py`: threads for disk I/O.
 - `settings.py`, `errors.py`.
 
-Not here: who may join, addresses and encryption of links (a `Transport` brings those), and the state machine.
+The application decides who may join and provides the state machine. Its `Transport` handles addresses and encryption.
 """
 
 from raft.driver import Raft

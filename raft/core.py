@@ -1,23 +1,26 @@
-"""Raft for one voter, without I/O: events and time go in; writes, messages and effects come out.
+"""The Raft protocol for one member, without I/O.
 
-Sources: "In Search of an Understandable Consensus Algorithm" (the paper), Ongaro's dissertation, and what
-etcd's raft learned (pre-vote, check-quorum, probe and replicate, term-based back-off). Read `Core.output`
-first: it states the order in which a shell must carry out what comes out. Nothing here reads a clock or
-draws a random number of its own: time and a `random.Random` are arguments. Equal state and equal input give
-equal output.
+The core turns events and time into writes, messages and effects. Read `Core.output` and `Output` first: they define the
+order in which the driver must process these. The core is deterministic, because the time and a `random.Random` are
+passed in.
 
-Here is what comes in and goes out, and what all parts need. The protocol is in functions by idea, which `Core` binds as
-its methods, so that a test can break any of them: `elections.py`, `leading.py`, `following.py`, `reads.py`;
-`far.py` has what is other at a distance.
+Sources: "In Search of an Understandable Consensus Algorithm" (the paper), Ongaro's dissertation, and etcd's raft
+(pre-vote, check-quorum, probe and replicate modes, term-based back-off).
 
-The rules that keep acknowledged entries, and where they are:
-- a message that shows a term or grants a vote leaves only when both are on disk: `_send`, `synced`;
-- a follower acknowledges min(verified against this term's leader, on its disk): `following.acknowledge`;
-- it removes entries only on a conflict of terms, and never at or below its commit index: `following.on_append`;
-- its commit index never passes what is verified: `following.follow_commit`;
-- the leader counts itself like any voter, by what is on its own disk, and commits only entries of its own term:
-  `leading.advance_commit`;
-- nothing is handed out for applying that is not on this node's disk: `Output.apply_to`.
+This module holds the inputs, the outputs and the shared state. The protocol is implemented by the functions in
+`elections.py`, `leader_role.py`, `follower_role.py` and `reads.py`. `Core` binds them as methods, so that a test can
+replace any of them with a faulty version. `wan.py` adjusts the timing for distant members.
+
+These rules protect acknowledged entries:
+- A message that carries a term or grants a vote is sent only after both are on disk (`_send`, `synced`).
+- A follower acknowledges only entries that are on its disk and verified against this term's leader
+  (`follower_role.acknowledge`).
+- A follower removes entries only on a term conflict, and never at or below its commit index
+  (`follower_role.on_append`).
+- A follower's commit index never exceeds its verified index (`follower_role.follow_commit`).
+- The leader counts itself only for entries on its own disk, and commits only entries of its own term
+  (`leader_role.advance_commit`).
+- An entry is applied only after it is on this node's disk (`Output.apply_to`).
 """
 
 from __future__ import annotations
@@ -55,16 +58,16 @@ from raft.settings import Settings
 from raft.storage_api import KIND_COMMANDS, KIND_CONFIG, Config, Entry, SnapshotMeta
 
 _FAST_PRE_VOTE_ATTEMPTS = 3
-"""Pre-votes at the short timeout after the leader's link closed; the others may notice a moment later."""
+"""The number of quick pre-votes after the leader disconnects. Peers may notice the loss slightly later."""
 
 _DEFERRED_MAX = 4096
-"""Messages waiting for a sync of term and vote; the oldest are dropped, as a network may."""
+"""The limit on messages that wait for term and vote to be synced. The oldest are dropped, like lost packets."""
 
 
 class Core:
-    """One voter's (or learner's) consensus state. The only code that changes it.
+    """Owns the consensus state of one voter or learner.
 
-    After each event or batch of events, `output()` must be taken and carried out.
+    After each event or batch of events, the caller must call `output()` and process the result.
     """
 
     def __init__(
@@ -80,8 +83,11 @@ class Core:
         rng: random.Random,
         now: float,
     ) -> None:
-        """`log`, `term`, `voted_for` as recovered; `commit_index` is what is certainly committed: the
-        newest snapshot's index, or the state machine's applied index if that is higher."""
+        """Create the core from the recovered `log`, `term` and `voted_for`.
+
+        `commit_index` is the highest index known to be committed: the newest snapshot's index, or the state machine's
+        applied index if that is higher.
+        """
         assert log.base_index <= commit_index <= log.last_index
         self.node_id = node_id
         self.log = log
@@ -93,7 +99,7 @@ class Core:
         self.role = Role.FOLLOWER
         self.leader_id: str | None = None
         self.round_trip_s = 0.0
-        """To the furthest member, as the owner has measured it; 0.0 while all stand in one place."""
+        """The round-trip time to the furthest member, measured by the application. 0.0 if all are in one region."""
         self._settings = settings
         self._rng = rng
 
@@ -105,17 +111,17 @@ class Core:
         self._term_vote_seq = 0
         """The sync that makes the present term and vote durable."""
         self._syncing: deque[list[int]] = deque()
-        """[write_seq, last index written with it], of syncs not done."""
+        """One `[write_seq, last index written]` pair for each pending sync."""
         self._deferred: deque[tuple[int, int, str, Message]] = deque(maxlen=_DEFERRED_MAX)
-        """(write_seq waited for, term it was made in, to, message)."""
+        """Messages that wait for a sync, as (required write_seq, term at creation, recipient, message)."""
         self.synced_index = log.last_index
 
         self._verified = commit_index
-        """Entries up to here are known to equal the log of this term's leader."""
+        """The highest index up to which this log is known to match the current leader's."""
         self._ack_due = False
         self._round_seen = 0
         self._leader_contact = -inf
-        self.leader_heard_at = -inf  # unlike the line above, a link that closes leaves it
+        self.leader_heard_at = -inf  # not reset on disconnect, unlike `_leader_contact`
         self._fast_pre_votes_left = 0
         self._campaign_at = -inf
         self._votes: set[str] = set()
@@ -134,19 +140,19 @@ class Core:
         self._heartbeat_at = inf
         self._quiet_beats = 0
         self.rests = False
-        """Heartbeats are `rest_interval_s` apart, as the leader has said; see `leading.tick_leader`."""
+        """Whether the leader has slowed heartbeats to `rest_interval_s`. See `leader_role.tick_leader`."""
         self._commit_notice_at = inf
         self._round = 0
         self._round_reads: list[tuple[str | None, int]] = []
         self._round_index = 0
         self._earlier_rounds: deque[tuple[int, int, list[tuple[str | None, int]]]] = deque()
-        """(round, commit index at its start, reads), of those that a newer one has not waited for."""
+        """Unconfirmed read rounds that a newer round overlaps, as (round, commit index at its start, reads)."""
         self._round_began_at = -inf
         self._round_at = inf
         self._waiting_reads: list[tuple[str | None, int]] = []
         self._forwarded: dict[int, int] = {}
         self._request_id = rng.getrandbits(48)
-        """Starts at random, so that an answer to this node's former life answers nothing now."""
+        """Starts at a random value, so that a reply from before a restart matches no current request."""
         self.transfer_target: str | None = None
         self._transfer_deadline = inf
         self._transfer_sent = False
@@ -170,10 +176,10 @@ class Core:
         if set(log.config.voters) == {node_id}:
             self._election_deadline = now
 
-    # -- what comes out ----------------------------------------------------------------------------
+    # -- output ----------------------------------------------------------------------------------------------
 
     def output(self, now: float) -> Output:
-        """Everything to be done since the last call, in the order that `Output` states."""
+        """Return the work that has accumulated since the last call. `Output` defines the processing order."""
         if self.role is Role.LEADER:
             self._lead(now)
         elif self._ack_due and self.synced_index >= self._verified:
@@ -192,11 +198,11 @@ class Core:
 
     @property
     def heartbeat_at(self) -> float:
-        """When a leader speaks to all the next time; inf when this node does not lead."""
+        """The time of the next heartbeat broadcast, or inf if this node is not the leader."""
         return self._heartbeat_at
 
     def next_deadline(self) -> float:
-        """When `tick` is next worth calling; inf for never."""
+        """Return the time at which `tick` should next be called, or inf if no timer is pending."""
         if self.role is Role.LEADER:
             return min(self._heartbeat_at, self._commit_notice_at, self._transfer_deadline, self._round_at)
         return self._election_deadline if self._may_campaign() else inf
@@ -204,24 +210,24 @@ class Core:
     # -- events ------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> None:
-        """Time has passed."""
+        """Handle the timers that have expired by `now`."""
         if self.role is Role.LEADER:
             self._tick_leader(now)
         elif now >= self._election_deadline and self._may_campaign():
             if now - self._election_deadline > self._settings.stall_s and self.log.config.voters.keys() != {
                 self.node_id
             }:
-                # This process stood still: the leader's heartbeats are probably waiting in the sockets.
+                # This process was stalled, so the leader's heartbeats are probably waiting in the sockets.
                 self._election_deadline = now + self._settings.heartbeat_interval_s
                 return
             if self._term_vote_seq > self._synced_seq:
-                # Its vote is on its way to a slow disk, and nobody has heard of it: another term would be no better.
+                # Our vote is still syncing to a slow disk, so no peer has seen it. A new term would not help.
                 self._election_deadline = now + self._settings.election_timeout_min_s
                 return
             self._campaign_pre(now)
 
     def synced(self, now: float, write_seq: int) -> None:
-        """A sync that covers all writes up to `write_seq` has finished."""
+        """Record that all writes up to `write_seq` are on disk."""
         self._synced_seq = max(self._synced_seq, write_seq)
         syncing = self._syncing
         while syncing and syncing[0][0] <= write_seq:
@@ -239,20 +245,23 @@ class Core:
             self._acknowledge()
 
     def applied(self, index: int) -> None:
-        """The state machine has applied everything up to `index`."""
+        """Record that the state machine has applied all entries up to `index`."""
         self.applied_index = index
         self.log.trim(min(index, self.synced_index))
 
     def record_activity(self) -> None:
-        """Something goes on that the log does not show: a leader is not to rest for a while."""
+        """Record activity that the log does not show, so that the leader does not go idle for a while."""
         self._quiet_beats = 0
 
     def link_closed(self, now: float, peer: str) -> None:
-        """The link to `peer` closed. If it was the leader it has probably died: ask around soon. Safe,
-        because the others refuse as long as they hear from it."""
+        """Handle a closed connection to `peer`.
+
+        If the peer was the leader, it has probably died, so a pre-vote starts soon. This is safe because other voters
+        reject the pre-vote as long as they hear from the leader.
+        """
         self.record_activity()
         if self.round_trip_s and peer in self.progress:
-            self.progress[peer].snapshot_retry_at = now  # chunks under way went with the link
+            self.progress[peer].snapshot_retry_at = now  # in-flight chunks were lost
         if peer == self.leader_id and self.role is Role.FOLLOWER:
             self._leader_contact = -inf
             self._yielded_to, self._lagging_peers = {}, {}
@@ -267,9 +276,9 @@ class Core:
             )
 
     def propose(self, payloads: Sequence[bytes]) -> tuple[int, int]:
-        """Append one entry of commands per payload. Returns the first and the last index.
+        """Append one command entry per payload, and return the first and last index.
 
-        Raises NotLeader, or Overloaded while leadership is moving; then nothing was appended.
+        Raises `NotLeader`, or `Overloaded` during a leadership transfer. Nothing is appended in either case.
         """
         if self.role is not Role.LEADER:
             raise self._not_leader("take the command")
@@ -287,11 +296,12 @@ class Core:
         return first, self.log.last_index
 
     def propose_config(self, config: Config) -> int:
-        """Append a new membership, in force at once. Returns its index.
+        """Append a new membership configuration, which takes effect immediately, and return its index.
 
-        Refused (MembershipRefused) unless: the last change is committed, an entry of this term is
-        committed, at most one voter differs, a voter remains, and a new voter was a learner that has caught
-        up.
+        Raises `MembershipRefused` unless all of these hold:
+        - The previous change and an entry of this term are committed.
+        - At most one voter changes, and at least one voter remains.
+        - A new voter is a learner that has caught up.
         """
         if self.role is not Role.LEADER:
             raise self._not_leader("change the members")
@@ -316,7 +326,7 @@ class Core:
         return self.log.last_index
 
     def read(self, context: int) -> None:
-        """Ask for a linearizable read: ends in ReadReady or ReadRefused with `context`."""
+        """Request a linearizable read. The result is a `ReadReady` or `ReadRefused` effect with `context`."""
         if self.role is Role.LEADER:
             self._waiting_reads.append((None, context))
         elif self.leader_id is None or self.leader_id == self.node_id:
@@ -327,8 +337,10 @@ class Core:
             self._send(self.leader_id, ReadRequest(self.term, self._request_id))
 
     def transfer(self, now: float, target: str | None) -> str:
-        """Hand leadership to `target`, or to the voter that is furthest. Returns whom. Proposals are
-        refused until it is done or given up. Raises NotLeader or MembershipRefused."""
+        """Start a leadership transfer to `target` or the most up-to-date voter, and return the chosen id.
+
+        Proposals are rejected until the transfer completes or times out. Raises `NotLeader` or `MembershipRefused`.
+        """
         if self.role is not Role.LEADER:
             raise self._not_leader("hand over leadership")
         if target is None:
@@ -346,37 +358,37 @@ class Core:
 
     @property
     def has_waiting_reads(self) -> bool:
-        """Reads wait for the leader's no-op to be applied, or for the round before theirs."""
+        """Whether reads are queued while no read round is running, such as before the leader's no-op is applied."""
         return bool(self._waiting_reads) and not self._round_reads
 
-    # -- snapshots: what the shell reports ---------------------------------------------------------
+    # -- snapshot events from the driver ---------------------------------------------------------------------
 
     def snapshot_made(self, meta: SnapshotMeta) -> None:
-        """A snapshot of the own state is durable."""
+        """Record that a snapshot of this node's state is durable."""
         if self.snapshot is None or meta.index > self.snapshot.index:
             self.snapshot = meta
 
     def compacted(self, index: int) -> None:
-        """The journal's base moved up to `index`, which is at most the oldest kept snapshot's."""
+        """Record that the journal's base moved up to `index`, at most that of the oldest retained snapshot."""
         assert self.snapshot is not None
         assert index <= self.snapshot.index
         self.log.compacted(index)
 
     def snapshot_read(self, to: str, meta: SnapshotMeta, offset: int, data: bytes) -> None:
-        """Answer to ReadSnapshot."""
+        """Send the chunk that a `ReadSnapshot` effect has read."""
         progress = self.progress.get(to)
         if self.role is Role.LEADER and progress is not None and progress.snapshot == meta:
             chunk = SnapshotChunk(self.term, meta, offset, data, zlib.crc32(data), self._round)
             self._send(to, chunk)
 
     def snapshot_read_failed(self, to: str, meta: SnapshotMeta) -> None:
-        """The file is gone or damaged; begin again with the newest one."""
+        """Handle a missing or damaged snapshot file by starting over with the newest snapshot."""
         progress = self.progress.get(to)
         if self.role is Role.LEADER and progress is not None and progress.snapshot == meta:
             progress.probe_from(progress.match + 1)
 
     def snapshot_received(self, meta: SnapshotMeta, offset: int) -> None:
-        """Answer to ReceiveSnapshot: `offset` bytes of the file are held."""
+        """Handle the result of `ReceiveSnapshot`: the first `offset` bytes of the file are stored."""
         if self._installing is not None or self.leader_id is None or self.role is not Role.FOLLOWER:
             return
         self._send(self.leader_id, SnapshotReply(self.term, meta.digest, offset, self._round_seen))
@@ -386,7 +398,7 @@ class Core:
             self._effects.append(InstallSnapshot(meta, reset))
 
     def snapshot_installed(self, meta: SnapshotMeta) -> None:
-        """The state machine stands at `meta.index`, the file and the reset journal are durable."""
+        """Record that the state machine is at `meta.index`, and the snapshot and journal reset are durable."""
         assert self._installing == meta
         self._installing = None
         self.snapshot = meta
@@ -397,19 +409,18 @@ class Core:
             self._effects.append(ConfigChanged(self.log.config, meta.index))
         self.commit_index = max(self.commit_index, meta.index)
         self.applied_index = meta.index
-        # What was verified before cannot be beyond the end of the present log; the snapshot itself is
-        # committed.
+        # The verified index cannot exceed the end of the current log. The snapshot itself is committed.
         self._verified = max(min(self._verified, self.log.last_index), meta.index)
         self._ack_due = self.leader_id is not None
 
     def snapshot_install_failed(self, meta: SnapshotMeta) -> None:
-        """Its checksum was wrong and it was removed; the leader will ask again and begin at 0."""
+        """Record that the snapshot failed its checksum and was deleted. The leader resends it from offset 0."""
         self._installing = None
 
     # -- messages ----------------------------------------------------------------------------------
 
     def handle(self, now: float, sender: str, message: Message) -> None:
-        """A message arrived from `sender` (as the transport knows it)."""
+        """Handle a message from `sender`, as identified by the transport."""
         kind = type(message)
         if kind is PreVoteRequest:
             self._on_pre_vote_request(now, sender, message)  # type: ignore[arg-type]
@@ -419,7 +430,7 @@ class Core:
             return
         if message.term > self.term:
             if kind is VoteRequest and not message.transfer and self._hears_leader(now):  # type: ignore[union-attr]
-                return  # leader stickiness (dissertation, section 4.2.3): do not even take the term
+                return  # leader stickiness (dissertation, section 4.2.3): do not even adopt the term
             self._become_follower(now, message.term, None)
         elif message.term < self.term:
             self._refuse_old_term(sender, message)
@@ -427,7 +438,7 @@ class Core:
         self._handlers[kind](now, sender, message)
 
     def _refuse_old_term(self, sender: str, message: Message) -> None:
-        """A message of an older term changes nothing; who leads or campaigns there learns the newer term."""
+        """Reject a message from an older term, so that a stale leader or candidate learns the current term."""
         if isinstance(message, VoteRequest):
             self._send(sender, VoteReply(self.term, False))
         elif isinstance(message, (Append, Heartbeat, SnapshotChunk)):
@@ -438,8 +449,7 @@ class Core:
     # -- sending -----------------------------------------------------------------------------------
 
     def _send(self, to: str, message: Message) -> None:
-        """Now, or as soon as the term and vote that the message shows are on disk; never if the term moved
-        on."""
+        """Send the message as soon as the current term and vote are on disk. Drop it if the term changes first."""
         if self._term_vote_seq > self._synced_seq:
             self._deferred.append((self._term_vote_seq, self.term, to, message))
         else:
@@ -455,7 +465,7 @@ class Core:
         )
 
     def check_invariants(self) -> None:
-        """For tests: what must hold between any two events."""
+        """Assert the invariants that must hold between any two events. Used by tests."""
         self.log.check_invariants()
         assert self.log.base_index <= self.commit_index <= self.log.last_index
         assert self.applied_index <= self.commit_index
@@ -469,7 +479,7 @@ class Core:
         else:
             assert not self.progress
 
-    # far.py
+    # wan.py
     on_partial_frame = wan.on_partial_frame
 
     # elections.py
@@ -490,7 +500,7 @@ class Core:
     _on_timeout_now = elections.on_timeout_now
     _become_leader = elections.become_leader
 
-    # leading.py
+    # leader_role.py
     _append_own = leader_role.append_own
     _track_members = leader_role.track_members
     _config_changed = leader_role.config_changed
@@ -519,7 +529,7 @@ class Core:
     _on_read_request = reads.on_read_request
     _on_read_reply = reads.on_read_reply
 
-    # following.py
+    # follower_role.py
     _hear_leader = follower_role.hear_leader
     _on_append = follower_role.on_append
     _skip_known = follower_role.skip_known

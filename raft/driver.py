@@ -1,15 +1,15 @@
-"""`Raft`: one member of the group, running. The asyncio shell around `core.Core`.
+"""`Raft`, the asyncio driver that runs `core.Core` as one member of a group.
 
-What happens is decided in the core; this file moves bytes and time. One method, `_pump`, runs after every
-batch of events: it turns waiting commands into entries, takes the core's output and carries it out in the
-order that `Output` demands. Disk work is done by two threads (`workers.Worker`): one for the journal, one
-for snapshots. Nothing here waits while it holds something: between two awaits the state is whole.
+The core makes the decisions, and this module does the I/O and runs the timers. `_pump` runs after every batch of
+events. It turns queued commands into entries, then processes the core's output in the order that `Output` requires. Two
+threads (`workers.WorkerThread`) do the disk I/O, one for the journal and one for snapshots. The state is consistent at
+every await.
 
-Its parts: `proposals.py` and `readers.py` know who waits for what, `snapshotting.py` does what concerns
-snapshots, `membership.py` says who is in the group after a change.
+`proposals.py` and `readers.py` track waiting callers, `snapshot_manager.py` handles snapshots, and `membership.py`
+computes membership changes.
 
-An exception in the core, in the state machine's `apply`, or from the disk ends the node: `_fail`. It is
-then of no use but to be closed; what it acknowledged is on the disks of a majority.
+An exception from the core, the state machine's `apply` or the disk stops the node (`_fail`). It can then only be
+closed. Everything that it acknowledged is on the disks of a majority.
 """
 
 from __future__ import annotations
@@ -80,14 +80,13 @@ __all__ = ["LeaderReady", "NodeStopped", "Raft", "RaftStatus", "StateMachine"]
 log = logging.getLogger("raft")
 
 CLOCK_STEP_S = 0.001
-"""A loop may wake up so much early, and would find nothing due again and again until its clock has gone on."""
+"""The tolerance for timers that fire early. Without it, the loop would spin until its clock advances."""
 
 
 class Raft:
-    """One member of the group. Made by `open`; everything on one event loop.
+    """One running member of a Raft group. Create it with `open`, and use it from a single event loop.
 
-    Errors say whether they are definite (`RaftError.definite`): a definite one means that the command is
-    certainly not in the log and never will be through this call.
+    A definite error (`RaftError.definite`) means that the call has not added the command to the log and never will.
     """
 
     def __init__(
@@ -130,7 +129,7 @@ class Raft:
         self._pump_scheduled = False
         self._syncing = False
         self._unsynced_seq = 0
-        """Newest write_seq that is in the journal but not in a sync; 0: none."""
+        """The newest write_seq that is in the journal but not yet part of a sync, or 0 if there is none."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
         self._leader_changed = asyncio.Event()
@@ -153,7 +152,7 @@ class Raft:
             pump=self._schedule_pump,
         )
 
-    # -- life --------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------------------
 
     @classmethod
     async def open(
@@ -172,15 +171,16 @@ class Raft:
         snapshots: SnapshotStore | None = None,
         workers: Callable[[str, asyncio.AbstractEventLoop], WorkerThread] = WorkerThread,
     ) -> Raft:
-        """Start the member whose log is in `<data_dir>/raft`, restoring snapshot and log; a new one if
-        there is none.
+        """Start the member stored in `<data_dir>/raft`, or create a new one. Does not wait for a leader.
 
-        `node_id`: the name for all time of this data directory; None: the one it has, or a new random one.
-        A directory that belongs to another node is refused (SettingsInvalid): one that was wiped must come
-        back as a new node. `initial_voters` (id -> address): only for a new directory; every founding voter
-        must be given the same. None for a new directory: a group of this node alone. Empty: the node waits
-        until a leader adds it. Raises DataDirectoryLocked, JournalDamaged, StorageFailed, StorageFull. Does
-        not wait for a leader.
+        `node_id` is the permanent identity of the data directory. None means the stored id, or a new random one. A
+        directory that belongs to another node raises `SettingsInvalid`. A node whose directory was wiped must rejoin as
+        a new node.
+
+        `initial_voters` (id -> address) applies only to a new directory, and must be the same on every initial voter.
+        None creates a single-node group. An empty mapping makes the node wait until a leader adds it.
+
+        Raises `DataDirectoryLocked`, `JournalDamaged`, `StorageFailed` or `StorageFull`.
         """
         settings = settings or Settings()
         directory = Path(data_dir) / "raft"
@@ -208,7 +208,7 @@ class Raft:
                     name,
                     applied,
                     settings,
-                    rng or random.Random(),  # noqa: S311 - of delays
+                    rng or random.Random(),  # noqa: S311 - used for jitter
                     loop.time(),
                 ),
                 journal=journal,
@@ -238,8 +238,10 @@ class Raft:
         return raft
 
     async def close(self) -> None:
-        """Stop: refuse new work, let commands under way end as OutcomeUnknown, close links and files.
-        Idempotent."""
+        """Stop the member, and close its connections and files. Idempotent.
+
+        New work is rejected, and in-flight commands fail with `OutcomeUnknown`.
+        """
         if self._closed:
             return
         self._closed = True
@@ -257,14 +259,13 @@ class Raft:
         self._stopped.set()
 
     async def wait_stopped(self) -> None:
-        """Until the node is closed or has stopped by itself; raises the error that stopped it."""
+        """Wait until the node is closed or has failed. If it failed, raise the error that stopped it."""
         await self._stopped.wait()
         if self._failure is not None:
             raise self._failure
 
     def add_listener(self, listener: Callable[[Event], None]) -> None:
-        """`listener(event)` is called on the loop for each event from now on. It must not raise, nor call
-        back in."""
+        """Call `listener(event)` on the loop for every future event. It must not raise or call back into Raft."""
         self._listeners.append(listener)
 
     @property
@@ -277,12 +278,12 @@ class Raft:
 
     @property
     def rests(self) -> bool:
-        """Has nothing happened for a while, so that heartbeats are further apart?"""
+        """Whether the group has been inactive for a while, so that heartbeats are less frequent."""
         return self._core.rests
 
     @property
     def leader_heard_at(self) -> float:
-        """When another member has last spoken here as the leader, on the loop's clock; -inf: never."""
+        """The loop time at which this node last heard from another member as leader, or -inf if never."""
         return self._core.leader_heard_at
 
     def status(self) -> RaftStatus:
@@ -324,16 +325,19 @@ class Raft:
     # -- commands ----------------------------------------------------------------------------------
 
     async def propose(self, command: bytes) -> object:
-        """Returns what `apply` returned for `command`, once that is committed and applied here.
+        """Replicate `command`, and return the result of `apply` once it is committed and applied locally.
 
-        Raises, definite: NotLeader, Overloaded, StorageFull, CommandTooLarge, Stopped. Indefinite:
-        OutcomeUnknown, when leadership or the node was lost after the command entered the log. Cancelling
-        does not take it back.
+        The definite errors are `NotLeader`, `Overloaded`, `StorageFull`, `CommandTooLarge` and `Stopped`.
+        `OutcomeUnknown` means that leadership was lost or the node stopped after the command entered the log.
+        Cancelling the call does not withdraw the command.
         """
         return await self.propose_nowait(command)
 
     def propose_nowait(self, command: bytes) -> asyncio.Future[Any]:
-        """The same as a future, for many at once. Raises the definite errors that are known at once."""
+        """Queue `command` like `propose`, but return a future, so that many can be in flight.
+
+        Definite errors that are already known are raised immediately.
+        """
         settings, proposals = self._settings, self._proposals
         self._raise_if_stopped()
         if self._core.role is not Role.LEADER:
@@ -353,9 +357,11 @@ class Raft:
         return future
 
     async def read_barrier(self) -> int:
-        """A linearizable read point: every command that was acknowledged anywhere before the call is
-        applied here when it returns. On followers too. Returns the applied index. Raises Unavailable when
-        no leader confirms it in time, and Overloaded, Stopped."""
+        """Wait until a local read is linearizable, and return the applied index.
+
+        On return, every command that any member acknowledged before the call is applied locally. This also works on
+        followers. Raises `Unavailable` if no leader confirms the read in time, `Overloaded` or `Stopped`.
+        """
         self._raise_if_stopped()
         if self._reads_count >= self._settings.reads_max:
             raise self._overloaded("reads_max", self._settings.reads_max)
@@ -380,18 +386,20 @@ class Raft:
             self._reads_count -= 1
 
     def call_at_heartbeat(self, callback: Callable[[], None]) -> None:
-        """Call it once, when this member as a leader next sends heartbeats. A read barrier that begins in that turn of
-        the loop costs no frame of its own."""
+        """Call `callback` once, the next time this member sends heartbeats as the leader.
+
+        A read barrier that starts in that loop iteration needs no extra frame.
+        """
         self._heartbeat_callbacks.append(callback)
 
     def record_activity(self) -> None:
-        """Something goes on that the log does not show: heartbeats are to be frequent for a while."""
+        """Record activity that the log does not show, so that heartbeats stay frequent for a while."""
         self._core.record_activity()
         if self._core.rests:
             self._schedule_pump()
 
     def set_round_trip(self, round_trip_s: float) -> None:
-        """To the furthest member, if members stand far apart; else 0.0. See `far.py`."""
+        """Set the round-trip time to the furthest member, or 0.0 if all are in one region. See `wan.py`."""
         self._core.round_trip_s = min(round_trip_s, self._settings.round_trip_s_max)
 
     async def snapshot(self) -> int:
@@ -399,22 +407,26 @@ class Raft:
         return await self._snapshot_manager.create()
 
     async def scrub(self, make_durable: Callable[[], Awaitable[None]], *, wait_s: float) -> None:
-        """Take every entry that is applied now, and every snapshot from before, off the disk and out of memory; a new
-        snapshot stands for them. Members that lack these entries get that. It may be cancelled, and repeated.
+        """Erase all applied entries and older snapshots from disk and memory.
 
-        `make_durable` returns when the state machine's store and snapshots have what is applied at its call. Raises
-        Unavailable when the end of the log is not committed within `wait_s`; StorageFull, StorageFailed, Stopped."""
+        A new snapshot replaces them, and is sent to members that lack those entries. The call is safe to cancel and to
+        repeat.
+
+        `make_durable` must return once the state machine's store and snapshots contain everything that was applied when
+        it was called. Raises `Unavailable` if the end of the log is not committed within `wait_s`. Also raises
+        `StorageFull`, `StorageFailed` or `Stopped`.
+        """
         await self._snapshot_manager.scrub(make_durable, wait_s)
 
     async def wait_leader(self) -> str:
-        """The leader's id, as soon as one is known here."""
+        """Wait until this node knows a leader, and return its id."""
         while self._core.leader_id is None:
             self._raise_if_stopped()
             await self._wait_leader_change()
         return self._core.leader_id
 
     async def _wait_leader_change(self) -> None:
-        """Until role or leader changes, or a heartbeat interval has passed."""
+        """Wait until the role or the leader changes, for at most one heartbeat interval."""
         self._leader_changed.clear()
         try:
             async with asyncio.timeout(self._settings.heartbeat_interval_s):
@@ -425,27 +437,29 @@ class Raft:
     # -- members -----------------------------------------------------------------------------------
 
     async def add_learner(self, node_id: str, address: str = "") -> int:
-        """Begin to replicate to `node_id` without counting it. Returns the index at which that is committed.
+        """Add `node_id` as a non-voting member, and return the index at which the change is committed.
 
-        The same call changes the address of a learner. Raises NotLeader, MembershipRefused;
-        OutcomeUnknown."""
+        For an existing learner, this updates the address. Raises `NotLeader`, `MembershipRefused` or `OutcomeUnknown`.
+        """
         return await self._commit_config(membership.with_learner(self._core.log.config, node_id, address))
 
     async def promote(self, node_id: str) -> int:
-        """Make a learner that has caught up a voter. Errors as `add_learner`."""
+        """Promote a caught-up learner to voter. Raises the same errors as `add_learner`."""
         return await self._commit_config(membership.with_voter(self._core.log.config, node_id))
 
     async def remove(self, node_id: str) -> int:
-        """Take a member out. A leader that is to remove itself hands leadership over first and raises
-        NotLeader with the new leader, which is to be asked again; without another voter it refuses. Errors
-        as `add_learner`."""
+        """Remove a member. Raises the same errors as `add_learner`.
+
+        A leader does not remove itself. It transfers leadership and raises `NotLeader`, so that the caller retries on
+        the new leader. If there is no other voter, it rejects the request.
+        """
         if node_id == self.node_id and self._core.role is Role.LEADER:
             await self.transfer_leadership()
             raise self._not_leader()
         return await self._commit_config(membership.without_member(self._core.log.config, node_id))
 
     async def _commit_config(self, config: Config) -> int:
-        """Into the log, and committed."""
+        """Propose `config`, wait until it is committed and applied, and return its index."""
         self._raise_if_stopped()
         if not self._journal.has_space(len(encode_config(config)), use_reserve=True):
             raise self._no_space()
@@ -456,9 +470,10 @@ class Raft:
         return index
 
     async def transfer_leadership(self, target: str | None = None) -> str:
-        """Hand leadership to `target` (None: the voter that is furthest). Returns the new leader's id.
-        Raises NotLeader, MembershipRefused, or Unavailable if this node still leads when the time for it is
-        over."""
+        """Transfer leadership to `target` or the most up-to-date voter, and return the new leader's id.
+
+        Raises `NotLeader`, `MembershipRefused`, or `Unavailable` if the transfer times out.
+        """
         self._raise_if_stopped()
         chosen = self._core.transfer(self._loop.time(), target)
         term = self._core.term
@@ -477,7 +492,7 @@ class Raft:
             f"{chosen} did not take over leadership from {self.node_id} in time; it goes on leading"
         )
 
-    # -- events in ---------------------------------------------------------------------------------
+    # -- incoming events -------------------------------------------------------------------------------------
 
     def _on_frame(self, sender: str, frame: bytes) -> None:
         if not self._is_running():
@@ -498,7 +513,7 @@ class Raft:
                 core.on_partial_frame(now, sender)
             for message in messages:
                 if type(message) is Append and message.entries and not self._has_space_for(message):
-                    continue  # as if lost; the leader asks again, and there may be space by then
+                    continue  # treat it as lost; the leader retries, and there may be space by then
                 core.handle(now, sender, message)
         except Exception as error:
             self._fail(error)
@@ -545,7 +560,7 @@ class Raft:
         deadline = self._core.next_deadline()
         if self._timer is not None:
             if self._timer_at == deadline or (self._timer_at < deadline and not self._core.rests):
-                return  # fires early and looks again: cheaper than a new timer for each of many messages
+                return  # firing early and re-arming is cheaper than a new timer for every message
             self._timer.cancel()
             self._timer = None
         if deadline != float("inf"):
@@ -560,7 +575,7 @@ class Raft:
             self._loop.call_soon(self._pump)
 
     def _pump(self) -> None:
-        """After a batch of events: commands into entries, the core's output into the world."""
+        """Turn queued commands into entries and process the core's output. Runs after each batch of events."""
         self._pump_scheduled = False
         if not self._is_running():
             return
@@ -574,7 +589,7 @@ class Raft:
             self._fail(error)
 
     def _append_queued_commands(self) -> None:
-        """Into the log with what waits, if there is room."""
+        """Append the queued commands to the log, if the limits and the free disk space allow it."""
         core, settings, proposals = self._core, self._settings, self._proposals
         if core.role is not Role.LEADER or core.transfer_target is not None:
             return
@@ -590,7 +605,7 @@ class Raft:
             proposals.reject_queued(self._no_space())
             return
         self._storage_full = False
-        # Whoever waits is noted before the core acts: whatever goes wrong there, each gets an answer.
+        # Waiters are registered before the core acts, so each gets a result even if the core raises.
         core.propose(
             proposals.pack(core.log.last_index + 1, settings.uncommitted_bytes_max - core.uncommitted_bytes)
         )
@@ -633,13 +648,13 @@ class Raft:
             if self._meter is not None:
                 self._meter.synced(took)
             self._core.synced(self._loop.time(), seq)
-            # Not through the loop's queue: a lone command is waiting for exactly this.
+            # Call it directly instead of scheduling it, because a single command's latency depends on it.
             self._pump()
 
         self._journal_worker.submit(self._journal.sync, done)
 
     def _send(self, messages: Sequence[tuple[str, Message]]) -> None:
-        """One frame per receiver, or several where one would be too large."""
+        """Send one frame per recipient, or several if one would be too large."""
         transport = self._transport
         if len(messages) == 1:
             to, message = messages[0]
@@ -658,13 +673,13 @@ class Raft:
     # -- applying ----------------------------------------------------------------------------------
 
     def _apply(self, target: int) -> None:
-        """Apply committed entries for at most a slice of time; the rest after the loop had its turn."""
+        """Apply committed entries for one time slice, and schedule the rest for a later loop iteration."""
         core, machine, settings = self._core, self._machine, self._settings
         first = applied = self._applied_index
         log_bytes = 0
         counters = self._counters
         meter = self._meter
-        started = perf_counter()  # a loop's own clock may stand still during a callback
+        started = perf_counter()  # the loop's clock may not advance during a callback
         until = started + settings.apply_slice_s
         waiting = self._proposals.waiting
         while applied < target:
@@ -763,14 +778,14 @@ class Raft:
         members.pop(self.node_id, None)
         self._transport.set_members(members)
 
-    # -- ends --------------------------------------------------------------------------------------
+    # -- notification and failure ----------------------------------------------------------------------------
 
     def _emit(self, event: Event) -> None:
         for listener in self._listeners:
             listener(event)
 
     def _fail(self, error: BaseException) -> None:
-        """The state of this node is not to be trusted any more: stop, and say why."""
+        """Stop the node and report `error`, because its state can no longer be trusted."""
         if not self._is_running():
             return
         self._failure = error

@@ -1,6 +1,6 @@
-"""What comes out of the core: writes for the journal, messages, effects for the shell, and the order they demand.
+"""The output of the core: journal writes, messages, and effects for the driver.
 
-Values only. Each effect that starts work ends in exactly one event, failure included.
+These are plain values. Each effect that starts work results in exactly one event, even if the work fails.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ class Role(Enum):
     LEADER = "leader"
 
 
-# -- writes: for the journal, in order -------------------------------------------------------------
+# -- journal writes, in order --------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class WriteEntries:
-    """Append; overwrites from entries[0].index on."""
+    """Appends entries, overwriting any from `entries[0].index` on."""
 
     entries: Sequence[Entry]
 
@@ -39,12 +39,12 @@ class WriteTermVote:
 Write = WriteEntries | WriteTermVote
 
 
-# -- effects: for the shell; each that starts work ends in exactly one event -----------------------
+# -- effects for the driver ----------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class RoleChanged:
-    """Role, term or known leader are new."""
+    """Reports that the role, the term or the known leader has changed."""
 
     role: Role
     term: int
@@ -53,7 +53,7 @@ class RoleChanged:
 
 @dataclass(frozen=True, slots=True)
 class ConfigChanged:
-    """Another membership counts from now on (appended, or rolled back)."""
+    """Reports that a different membership is in effect, because an entry was appended or rolled back."""
 
     config: Config
     index: int
@@ -69,14 +69,14 @@ class ReadReady:
 
 @dataclass(frozen=True, slots=True)
 class ReadRefused:
-    """These reads were not confirmed; asking again is harmless."""
+    """Reports reads that were not confirmed. They are safe to retry."""
 
     contexts: tuple[int, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class ReadSnapshot:
-    """Read a piece of a stored snapshot. Ends in `Core.snapshot_read` or `Core.snapshot_read_failed`."""
+    """Reads a chunk of a stored snapshot. Results in `Core.snapshot_read` or `Core.snapshot_read_failed`."""
 
     to: str
     meta: SnapshotMeta
@@ -86,8 +86,10 @@ class ReadSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class ReceiveSnapshot:
-    """Write a piece of an incoming snapshot (empty: only ask how far it is). Ends in
-    `Core.snapshot_received`."""
+    """Writes a chunk of an incoming snapshot. Results in `Core.snapshot_received`.
+
+    With empty `data`, it only queries the current offset.
+    """
 
     meta: SnapshotMeta
     offset: int
@@ -96,11 +98,11 @@ class ReceiveSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class InstallSnapshot:
-    """Finish the incoming file, reset the journal if `reset`, restore the state machine, then
-    `Core.snapshot_installed`.
+    """Installs a fully received snapshot. No entries are applied in the meantime.
 
-    The file is durable before the journal is reset. `Core.snapshot_install_failed` if its checksum was
-    wrong. Nothing is applied meanwhile."""
+    The driver first makes the file durable, then resets the journal if `reset` is set, then restores the state machine.
+    It reports `Core.snapshot_installed`, or `Core.snapshot_install_failed` if the checksum is wrong.
+    """
 
     meta: SnapshotMeta
     reset: bool
@@ -112,11 +114,13 @@ Effect = (
 
 
 class Output:
-    """What the shell does next, in this order: writes into the journal (buffered); messages may leave at
-    once; effects.
+    """The work that the driver must do next.
 
-    Whenever `writes` is not empty, a sync that starts after they were buffered must follow, and then
-    `Core.synced(now, write_seq)`. Apply up to `apply_to`, tell `Core.applied`.
+    The driver buffers `writes` in the journal, sends `messages` without waiting for a sync, and performs `effects`, in
+    that order. It then applies entries up to `apply_to` and calls `Core.applied`.
+
+    If `writes` is not empty, the driver must start a sync after buffering them, and call `Core.synced(now, write_seq)`
+    when it finishes.
     """
 
     __slots__ = ("apply_to", "effects", "messages", "write_seq", "writes")

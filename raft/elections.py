@@ -1,4 +1,4 @@
-"""Who leads: pre-votes, votes, terms, and what changes when a role does (paper, section 5.2; dissertation, 9.6)."""
+"""Leader election: pre-votes, votes, terms and role changes (paper, section 5.2; dissertation, 9.6)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def hears_leader(core: Core, now: float) -> bool:
-    """Has a leader been heard of within the shortest election timeout? Then others get no vote."""
+    """Return whether a leader was heard within the minimum election timeout. If so, votes are denied."""
     if core.role is Role.LEADER:
         return True
     return core.leader_id is not None and now - core._leader_contact < _timeout_min_s(core)
@@ -27,7 +27,7 @@ def _timeout_min_s(core: Core) -> float:
 
 
 def reset_election_timer(core: Core, now: float, *, rests: bool = False) -> None:
-    """A new time until this node campaigns, drawn anew. `rests`: its leader says so."""
+    """Pick a new random election deadline. `rests` says whether the leader has announced idle mode."""
     core.rests = rests
     timeout_min_s = _timeout_min_s(core)
     core._election_deadline = (
@@ -38,8 +38,12 @@ def reset_election_timer(core: Core, now: float, *, rests: bool = False) -> None
 
 
 def may_campaign(core: Core) -> bool:
-    """A voter may; and one whose removal is in its log but not known to be committed: it may be the only one with
-    that entry, so nobody else could be elected (dissertation, section 4.2.2). Its own vote does not count then."""
+    """Return whether this node may start an election.
+
+    A voter may. So may a former voter whose removal is in its log but not known to be committed. It may be the only
+    node with that entry, so that no other could be elected (dissertation, section 4.2.2). Its own vote does not count
+    in that case.
+    """
     log = core.log
     if core.node_id in log.config.voters:
         return True
@@ -47,7 +51,7 @@ def may_campaign(core: Core) -> bool:
 
 
 def set_term_vote(core: Core, term: int, voted_for: str) -> None:
-    """Both, on their way to the disk: no message shows them before."""
+    """Set the term and vote, and queue their write. Messages are deferred until both are on disk."""
     core.term = term
     core.voted_for = voted_for
     core._writes.append(WriteTermVote(term, voted_for))
@@ -78,7 +82,7 @@ def become_follower(core: Core, now: float, term: int, leader_id: str | None) ->
 
 
 def stop_leading(core: Core) -> None:
-    """What only a leader has is gone, and who waits for it is told."""
+    """Discard the leader-only state, and reject the pending local reads."""
     earlier = [read for _, _, reads in core._earlier_rounds for read in reads]
     core._earlier_rounds.clear()
     contexts = [
@@ -122,7 +126,7 @@ def campaign_pre(core: Core, now: float) -> None:
 
 
 def campaign(core: Core, now: float, *, transfer: bool) -> None:
-    """Raise the term and ask for votes, once that and the own vote are on disk."""
+    """Increment the term and request votes. Requests are sent once the term and our own vote are on disk."""
     core.role = Role.CANDIDATE
     core.leader_id = None
     core._refuse_forwarded()
@@ -143,7 +147,7 @@ def campaign(core: Core, now: float, *, transfer: bool) -> None:
 
 
 def has_votes(core: Core) -> bool:
-    """Is it a majority?"""
+    """Return whether the votes received form a majority."""
     return has_quorum(core._votes, core.log.config.voters)
 
 
@@ -202,12 +206,12 @@ def on_vote_reply(core: Core, now: float, sender: str, message: VoteReply) -> No
 
 
 def count_vote(core: Core, now: float, voter: str) -> None:
-    """One more for this node: with a majority it leads."""
+    """Count a vote for this node, and become the leader if that makes a majority."""
     if voter == core.node_id and voter not in core._votes:
-        # The others need as long for their votes as this node needed to sync its own.
+        # Assume that peers take as long to sync their votes as this node did.
         wait_s = now - core._campaign_at
         if core._fast_pre_votes_left:
-            # The leader is known to be gone: if votes split, nobody has to wait for its word again.
+            # The leader is known to be gone, so a split vote can be retried without a full timeout.
             wait_s = max(core._settings.link_closed_timeout_s, wait_s)
         if core._fast_pre_votes_left or now + 2 * wait_s > core._election_deadline:
             core._election_deadline = now + (1.0 + core._rng.random()) * wait_s
@@ -223,7 +227,7 @@ def on_timeout_now(core: Core, now: float, sender: str, message: TimeoutNow) -> 
 
 
 def become_leader(core: Core, now: float) -> None:
-    """It has a majority of this term, and writes an entry of its own."""
+    """Become the leader of the current term, and append a no-op entry."""
     core.role = Role.LEADER
     core.leader_id = core.node_id
     core._fast_pre_votes_left = 0

@@ -1,20 +1,21 @@
-"""Errors of the log, one small tree.
+"""The exceptions of the Raft library.
 
     RaftError
-    ├── NotLeader            definite: nothing was proposed here; `leader_id` says where to go
-    ├── Overloaded           definite: a bounded queue is full; try again after `retry_after_s`
-    ├── StorageFull          definite: no space for more commands; reads go on
-    ├── CommandTooLarge      definite: the command cannot fit into one entry
-    ├── MembershipRefused    definite: this change of members is not allowed now; the text says why
-    ├── OutcomeUnknown       indefinite: proposed, then leadership or the node was lost; it may still commit
-    ├── Unavailable          definite: no leader could confirm a read within its time
+    ├── NotLeader            definite: nothing was proposed; retry on `leader_id`
+    ├── Overloaded           definite: a bounded queue is full; retry after `retry_after_s`
+    ├── StorageFull          definite: no space for more commands; reads still work
+    ├── CommandTooLarge      definite: the command does not fit into one entry
+    ├── MembershipRefused    definite: the membership change is not allowed now; the message says why
+    ├── OutcomeUnknown       indefinite: leadership or the node was lost; the command may still commit
+    ├── Unavailable          definite: no leader confirmed a read in time
     ├── Stopped              definite: the node is closed, or stopped after a fatal error (its cause)
-    ├── StorageFailed        fatal: a write or sync failed, or what is on disk cannot be trusted
+    ├── StorageFailed        fatal: a write or sync failed, or the data on disk cannot be trusted
     │   └── JournalDamaged, SnapshotDamaged, LogWentBack
-    ├── DataDirectoryLocked  definite: another process holds the data directory (in files.py)
-    └── SettingsInvalid      a setting that contradicts another one
+    ├── EntryUnknown         fatal: this version does not support the kind of an entry
+    ├── DataDirectoryLocked  definite: another process has locked the data directory (in files.py)
+    └── SettingsInvalid      a setting is out of range or contradicts another
 
-*Definite* means: the operation certainly had no effect, so it may be retried blindly.
+A *definite* error means that the operation had no effect, so it is always safe to retry.
 """
 
 from __future__ import annotations
@@ -23,14 +24,14 @@ from typing import ClassVar
 
 
 class RaftError(Exception):
-    """Base of everything this library raises on purpose."""
+    """The base class of all errors that this library raises deliberately."""
 
     code: ClassVar[str] = "raft_error"
     definite: ClassVar[bool] = False
 
 
 class NotLeader(RaftError):
-    """Only the leader takes commands. `leader_id` is the leader as far as known here."""
+    """This node is not the leader. `leader_id` is the leader that it knows of, if any."""
 
     code = "not_leader"
     definite = True
@@ -53,28 +54,28 @@ class Overloaded(RaftError):
 
 
 class StorageFull(RaftError):
-    """The disk has no room for more commands. Nothing was written; what was acknowledged is safe."""
+    """The disk has no space for more commands. Nothing was written, and acknowledged entries are safe."""
 
     code = "storage_full"
     definite = True
 
 
 class CommandTooLarge(RaftError):
-    """One command exceeds what one entry can hold."""
+    """A command exceeds the maximum size of an entry."""
 
     code = "command_too_large"
     definite = True
 
 
 class MembershipRefused(RaftError):
-    """The change of members is not allowed now; nothing was proposed."""
+    """The membership change is not allowed now. Nothing was proposed."""
 
     code = "membership_refused"
     definite = True
 
 
 class OutcomeUnknown(RaftError):
-    """The command may or may not commit later: ask under its idempotency key before retrying."""
+    """The command may still commit. Look up its outcome by its idempotency key before retrying."""
 
     code = "outcome_unknown"
 
@@ -94,8 +95,11 @@ class Stopped(RaftError):
 
 
 class StorageFailed(RaftError):
-    """A write or a sync failed, or what is on disk contradicts itself. The node stops: after a failed
-    sync the page cache may be 'clean' without the data being on disk, so nothing is retried."""
+    """A write or sync failed, or the data on disk is inconsistent.
+
+    The node stops without retrying, because after a failed sync the page cache may be marked clean although the data is
+    not on disk.
+    """
 
     code = "storage_failed"
 
@@ -108,8 +112,10 @@ class JournalDamaged(StorageFailed):
 
 
 class LogWentBack(StorageFailed):
-    """The leader has this node's word for entries that its log does not have: the directory is an older copy, or the
-    disk has lost what it had synced."""
+    """The log lacks entries that this node has acknowledged to the leader.
+
+    Either the data directory is an older copy, or the disk has lost synced data.
+    """
 
     code = "log_went_back"
 
@@ -121,8 +127,10 @@ class SnapshotDamaged(StorageFailed):
 
 
 class EntryUnknown(RaftError):
-    """The log has an entry of a kind that this version does not know: going on would make another state than the
-    others have. The node stops; nothing of the entry was applied."""
+    """The log contains a kind of entry that this version does not support.
+
+    The node stops without applying the entry, because continuing would make its state diverge from the other members'.
+    """
 
     code = "entry_unknown"
     definite = True

@@ -1,11 +1,10 @@
-"""The few file-system calls that the journal and the snapshots are made of.
+"""The file system operations used by the journal and the snapshot store.
 
-Everything that storage asks of a disk goes through the `Files` protocol, so that a test can put a disk in its
-place that forgets unsynced writes, is full, or fails. `LocalFiles` is the real one.
+All disk access goes through the `Files` protocol, so that tests can simulate a disk that loses unsynced writes, fills
+up or fails. `LocalFiles` is the real implementation.
 
-Rules of this file: no caching, no retries, no policy. A call either did all that it says or raised OSError;
-what an error means is decided by its caller. This is also the only file of `raft/` that asks the operating
-system for a random number (`salt`).
+There is no caching, retrying or policy here. A call either completes or raises `OSError`, and the caller decides what
+an error means. `salt` is the only source of operating system randomness for the storage code.
 """
 
 from __future__ import annotations
@@ -20,12 +19,12 @@ from typing import Protocol
 
 from raft.errors import RaftError
 
-_WRITE_VECTORS_MAX = 512  # parts of one pwritev; the kernel's limit is 1,024
-_JOIN_BELOW_BYTES = 4096  # smaller parts are cheaper to copy together than to describe one by one
+_WRITE_VECTORS_MAX = 512  # buffers per pwritev call; the kernel's limit is 1,024
+_JOIN_BELOW_BYTES = 4096  # smaller buffers are cheaper to join than to pass separately
 
 
 class DataDirectoryLocked(RaftError):
-    """Another process works in this data directory; `holder` is its pid as far as known."""
+    """Another process is using this data directory. `holder` is its pid, if known."""
 
     code = "data_directory_locked"
     definite = True
@@ -36,32 +35,32 @@ class DataDirectoryLocked(RaftError):
 
 
 class Files(Protocol):
-    """A file system as storage uses it. Paths are absolute; every method may raise OSError."""
+    """The file system interface of the storage code. Paths are absolute, and any method may raise `OSError`."""
 
     def open(self, path: str, *, create: bool = False) -> int:
-        """A descriptor for reading and writing. With `create` the file must not exist yet."""
+        """Return a descriptor for reading and writing. With `create`, the file must not exist yet."""
         ...
 
     def close(self, descriptor: int) -> None: ...
 
     def write_at(self, descriptor: int, parts: Sequence[bytes], offset: int) -> None:
-        """Write all `parts` one after the other from `offset` on, whole or with an error."""
+        """Write all `parts` consecutively, starting at `offset`. An incomplete write raises an error."""
         ...
 
     def read_at(self, descriptor: int, length: int, offset: int) -> bytes:
-        """Up to `length` bytes; fewer only at the end of the file."""
+        """Read `length` bytes at `offset`, or fewer at the end of the file."""
         ...
 
     def sync_data(self, descriptor: int) -> None:
-        """Everything written to this file so far, and its size, is on the disk."""
+        """Flush the file's contents and size to disk."""
         ...
 
     def sync_directory(self, path: str) -> None:
-        """Names made, renamed and removed in this directory so far are on the disk."""
+        """Make all file creations, renames and deletions in this directory durable."""
         ...
 
     def allocate(self, descriptor: int, length: int) -> None:
-        """The first `length` bytes of the file have disk space (and read as zeros where never written)."""
+        """Reserve disk space for the first `length` bytes of the file. Unwritten bytes read as zeros."""
         ...
 
     def truncate(self, descriptor: int, length: int) -> None: ...
@@ -69,7 +68,7 @@ class Files(Protocol):
     def size(self, descriptor: int) -> int: ...
 
     def drop_cache(self, descriptor: int) -> None:
-        """Later reads come from the disk, not from memory (as far as the system lets us)."""
+        """Evict the file from the page cache (best effort), so that later reads come from the disk."""
         ...
 
     def rename(self, source: str, target: str) -> None: ...
@@ -81,15 +80,15 @@ class Files(Protocol):
     def list_directory(self, path: str) -> list[str]: ...
 
     def make_directory(self, path: str) -> None:
-        """Make it and its parents where missing, each durable in its parent."""
+        """Create the directory and any missing parents, and make each of them durable."""
         ...
 
     def free_bytes(self, path: str) -> int:
-        """Space that is left for us on the file system of `path`."""
+        """Return the space available to this process on the file system of `path`."""
         ...
 
     def salt(self) -> int:
-        """A random number of 32 bits."""
+        """Return a random 32-bit number."""
         ...
 
 
@@ -180,7 +179,7 @@ class LocalFiles:
             folder.mkdir(mode=0o700, exist_ok=True)
             self.sync_directory(str(folder.parent))
         if not missing:
-            self.sync_directory(str(folder.parent))  # whoever made it may have been killed before this
+            self.sync_directory(str(folder.parent))  # its creator may have been killed before syncing
 
     def free_bytes(self, path: str) -> int:
         status = os.statvfs(path)
@@ -214,11 +213,10 @@ def _vectors(parts: Sequence[bytes]) -> list[list[bytes]]:
 
 
 class DirectoryLock:
-    """The exclusive right of this process to a data directory.
+    """An exclusive lock on a data directory.
 
-    Held by flock on a file `lock` inside, so it ends with the process, however that ends. The file names the
-    holder's pid for the message of `DataDirectoryLocked`; a stale pid in a file that nobody locks means
-    nothing.
+    It is a flock on the file `lock` in the directory, so it is released however the process exits. The file contains
+    the holder's pid, only for the message of `DataDirectoryLocked`. A stale pid in an unlocked file is harmless.
     """
 
     def __init__(self, directory: str | Path) -> None:
@@ -240,13 +238,13 @@ class DirectoryLock:
         except OSError:
             os.close(self._descriptor)
             raise
-        # A full disk must not keep a node from starting: the pid is only for the other's error message.
+        # A full disk must not prevent startup. The pid is only used in another process's error message.
         with contextlib.suppress(OSError):
             os.ftruncate(self._descriptor, 0)
             os.pwrite(self._descriptor, f"{os.getpid()}\n".encode(), 0)
 
     def release(self) -> None:
-        """Give the directory back. The file stays, so that two who come at once meet at the same file."""
+        """Release the lock. The file is not deleted, so that competing processes always lock the same file."""
         if self._descriptor >= 0:
             os.close(self._descriptor)
             self._descriptor = -1

@@ -1,4 +1,4 @@
-"""The follower's side of the log: what it takes from the leader, and what it may acknowledge (5.3)."""
+"""The follower's side of log replication: accepting and acknowledging entries (paper, section 5.3)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def hear_leader(core: Core, now: float, sender: str, *, rests: bool = False) -> bool:
-    """`sender` speaks as the leader of this term. False if that cannot be."""
+    """Record contact from `sender` as this term's leader. Return False if it cannot be the leader."""
     if core.role is Role.LEADER:
         return False
     if core.leader_id != sender or core.role is not Role.FOLLOWER:
@@ -34,15 +34,15 @@ def on_append(core: Core, now: float, sender: str, message: Append) -> None:
     if message.round > core._round_seen:
         core._round_seen = message.round
     if core._installing is not None:
-        return  # the log is about to be replaced; the leader asks again
+        return  # the log is about to be replaced; the leader will retry
     log = core.log
     prev = message.prev_index
     entries = message.entries
     end = prev + len(entries)
     if entries and (entries[0].index != prev + 1 or entries[-1].index != end):
-        return  # not contiguous: not a peer of this protocol
+        return  # non-contiguous entries violate the protocol
     if prev < core.commit_index:
-        # Committed entries are in every leader's log (paper, 5.4.3): nothing to compare up to there.
+        # Every leader has all committed entries (paper, 5.4.3), so these need no comparison.
         if end <= core.commit_index:
             core._ack_due = True
             return
@@ -69,8 +69,7 @@ def on_append(core: Core, now: float, sender: str, message: Append) -> None:
 
 
 def skip_known(core: Core, entries: list[Entry]) -> list[Entry]:
-    """Those of `entries` that the log lacks, after removing what conflicts with them (paper, figure
-    2)."""
+    """Truncate any conflicting log entries, and return the `entries` that the log lacks (paper, figure 2)."""
     log = core.log
     for position, entry in enumerate(entries):
         if entry.index > log.last_index:
@@ -92,14 +91,14 @@ def truncate(core: Core, index: int) -> None:
 
 
 def follow_commit(core: Core, commit: int) -> None:
-    """Take the leader's commit index, as far as this log is known to be the leader's."""
+    """Advance to the leader's commit index, but not beyond the entries verified against its log."""
     commit = min(commit, core._verified)
     if commit > core.commit_index:
         core.commit_index = commit
 
 
 def acknowledge(core: Core) -> None:
-    """Tell the leader what is verified and on disk; again later, if some of it is not on disk yet."""
+    """Acknowledge the entries that are verified and on disk. Unsynced ones are acknowledged later."""
     match = min(core._verified, core.synced_index)
     core._ack_due = match < core._verified
     if core.leader_id is not None and core.role is Role.FOLLOWER:
@@ -136,8 +135,8 @@ def on_snapshot_chunk(core: Core, now: float, sender: str, message: SnapshotChun
     if core._installing is not None:
         return
     if message.meta.index <= core.commit_index:
-        core._ack_due = True  # not needed (any more); the acknowledgement says how far this node is
+        core._ack_due = True  # snapshot not needed; the acknowledgement reports our position
         return
     if zlib.crc32(message.data) != message.crc:
-        return  # damaged on the way; the leader asks again
+        return  # corrupted in transit; the leader will retry
     core._effects.append(ReceiveSnapshot(message.meta, message.offset, message.data))

@@ -1,25 +1,20 @@
-"""The log of one node on its disk: entries, term and vote, in segment files that are only ever appended to.
+"""Stores one node's log entries, term and vote in append-only segment files.
 
-`FileJournal` fills `storage_api.Journal`; the bytes are described in `journal_format.py`, file-system calls
-go through `files.py`. Names in the directory: `<sequence>-<first index>.seg`, and `spare-<n>` for segments
-made ahead.
+`FileJournal` implements `storage_api.Journal`. `journal_format.py` defines the file format, and `files.py` the file
+system calls. Segments are named `<sequence>-<first index>.seg`, and preallocated ones `spare-<n>`.
 
-Rules of this file:
+Invariants:
 
-- A segment gets its name only after the one before it is complete and on the disk, and its own head is too.
-  So a torn write can only be at the end of the last segment; a fault anywhere else is damage
-  (`JournalDamaged`).
-- Nothing is overwritten. A conflicting suffix is cut by a frame that says so; later frames win.
-- What was not synced may vanish, but only from the end: the survivors are always a prefix of what was
-  written.
-- Every segment's head repeats term, vote and the last entry's term, so older segments can go as whole files.
-- A failed write or sync is final (`StorageFailed`): after it a page may be "clean" and yet not on the disk.
-  Lack of space is different: it is met when the next segment is allocated, ahead of need, before anything is
-  written.
+- A segment gets its final name only after its header and the entire previous segment are on disk. A torn write can
+  therefore occur only at the end of the last segment. A fault anywhere else is corruption (`JournalDamaged`).
+- Nothing is overwritten. A conflicting suffix is removed by appending a truncation frame, and later frames win.
+- Unsynced data may be lost, but only from the end, so a prefix of the writes always survives.
+- Every segment header repeats the term, the vote and the last entry's term, so older segment files can be deleted.
+- A failed write or sync is fatal (`StorageFailed`), because a page may then be marked clean without being on disk. A
+  full disk is not fatal: it is detected when the next segment is preallocated, before anything is written.
 
-The event loop calls everything but `sync` and `compact`, which run in one worker thread at a time. `_lock`
-guards the tables; it is held while the disk works only for reads, and when a segment was not made ahead
-in time.
+`sync` and `compact` run in one worker thread at a time, and everything else runs on the event loop. `_lock` protects
+the in-memory indexes. It is held during disk I/O only for reads, and when no segment was preallocated in time.
 """
 
 from __future__ import annotations
@@ -45,10 +40,10 @@ from raft.storage_api import KIND_CONFIG, Entry
 
 _SEGMENT_NAME = re.compile(r"(\d{8})-(\d{20})\.seg")
 _SPARE_NAME = re.compile(r"spare-(\d+)")
-_OFFSET_BITS = 32  # a position is (sequence << 32) | offset: it only ever grows along the log
+_OFFSET_BITS = 32  # a position is (sequence << 32) | offset, and increases along the log
 _OFFSET_MASK = (1 << _OFFSET_BITS) - 1
 _SPACE_ERRORS = (errno.ENOSPC, errno.EDQUOT)
-_SPACE_MARGIN_BYTES = 4096  # frames' own bytes and a segment's unused end, when asked by payload size
+_SPACE_MARGIN_BYTES = 4096  # allows for frame overhead and the unused end of a segment
 _READ_AHEAD_BYTES = 4096
 _NOTHING_CACHED = 1 << 63  # above any index, while the journal is being recovered
 _first_index = attrgetter("first")
@@ -62,7 +57,7 @@ _RECOVERY_ADVICE = (
 
 @dataclass(frozen=True, slots=True)
 class JournalSettings:
-    """Sizes of a journal. All may change between two starts."""
+    """The size limits of a journal. All of them may change across restarts."""
 
     segment_bytes: int = 64 << 20
     """Size of one journal segment file. Compaction deletes whole segments."""
@@ -77,7 +72,7 @@ class JournalSettings:
     """Minimum interval between attempts to allocate space on a full disk."""
 
     def __post_init__(self) -> None:
-        """Raises ValueError for sizes that cannot work."""
+        """Raise `ValueError` for invalid sizes."""
         if not 2 * fmt.HEAD_BYTES <= self.segment_bytes <= _OFFSET_MASK:
             raise ValueError(f"segment_bytes must be between {2 * fmt.HEAD_BYTES} and {_OFFSET_MASK}")
         if not 0 <= self.reserve_bytes <= self.segment_bytes // 2:
@@ -88,14 +83,14 @@ class JournalSettings:
 
 @dataclass(frozen=True, slots=True)
 class JournalStats:
-    """A moment of a journal, for status and metrics."""
+    """The current statistics of a journal, for status and metrics."""
 
     segments: int
     spare_segments: int
     cached_bytes: int
     buffered_bytes: int  # appended, not yet written
-    space_short: bool  # the last attempt to allocate a segment met a full disk
-    torn_bytes: int  # bytes of unfinished writes that were cut off when the journal was opened
+    space_short: bool  # the last segment allocation failed because the disk was full
+    torn_bytes: int  # bytes of incomplete writes truncated during recovery
 
 
 @dataclass(slots=True)
@@ -105,14 +100,14 @@ class _Segment:
     limit: int  # bytes that may be used
     salt: int
     descriptor: int  # -1: closed
-    head: bytes | None = None  # still to be written: the segment is a spare until then
+    head: bytes | None = None  # the header, until it is written; until then the file is a spare
     first: int = 0  # index of its first entry; if it has none, of the next one
-    offsets: array[int] = field(default_factory=lambda: array("I"))  # where entry `first` + i begins
+    offsets: array[int] = field(default_factory=lambda: array("I"))  # offset of entry `first` + i
 
 
 @dataclass(slots=True)
 class _FrameRun:
-    """Frames that stand one behind the other in a segment, waiting to be written."""
+    """Consecutive frames of one segment that are waiting to be written."""
 
     segment: _Segment
     offset: int
@@ -120,7 +115,7 @@ class _FrameRun:
 
 
 class FileJournal:
-    """`storage_api.Journal` on a directory. Use `open`."""
+    """A `storage_api.Journal` stored in a directory. Create it with `open`."""
 
     def __init__(
         self,
@@ -141,7 +136,7 @@ class FileJournal:
         self._vote = b""
         self._base_index = 0
         self._last_index = 0
-        self._term_runs = [(0, 0)]  # (index, term of the entries from there on); the first is the base
+        self._term_runs = [(0, 0)]  # (index, term from that index on); the first pair is the base
         self._config_indexes: list[int] = []
 
         self._segments: list[_Segment] = []
@@ -150,7 +145,7 @@ class FileJournal:
         self._offset = 0  # where the next frame goes in the last segment
         self._runs: list[_FrameRun] = []
         self._buffered_bytes = 0
-        # Cuts that are not on the disk: (where their frame ends, oldest segment that has what they cut).
+        # Unsynced truncations, as (end position of the frame, oldest segment with truncated entries).
         self._buffered_truncations: list[tuple[int, int]] = []
         self._written_position = 0  # everything before is in the files
         self._synced_position = 0  # everything before is on the disk
@@ -174,12 +169,13 @@ class FileJournal:
         settings: JournalSettings | None = None,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> FileJournal:
-        """Recover the journal in `directory`, or begin one in an empty or missing directory. Blocks.
+        """Recover the journal in `directory`, or create one if the directory is empty or missing. Blocks.
 
-        The remains of an unfinished last write are cut off. Whatever is visible afterwards is on the disk.
-        The caller holds the data directory's lock. Raises JournalDamaged, StorageFailed for an error of the
-        disk, and StorageFull if there is no room to begin a new journal (an existing one opens on a full
-        disk).
+        An incomplete final write is truncated, and everything that remains is durable. The caller must hold the data
+        directory's lock.
+
+        Raises `JournalDamaged`, `StorageFailed` on a disk error, or `StorageFull` if there is no space for a new
+        journal. An existing journal opens even on a full disk.
         """
         journal = cls(directory, files, settings, monotonic)
         try:
@@ -194,7 +190,7 @@ class FileJournal:
             raise
         return journal
 
-    # What it holds
+    # Contents
 
     @property
     def term(self) -> int:
@@ -203,12 +199,12 @@ class FileJournal:
 
     @property
     def voted_for(self) -> str:
-        """Whom this node voted for in `term`; "" for nobody."""
+        """The candidate that this node voted for in `term`, or an empty string."""
         return self._vote.decode()
 
     @property
     def base_index(self) -> int:
-        """Index just below the oldest entry held."""
+        """The index just before the oldest stored entry."""
         return self._base_index
 
     @property
@@ -227,17 +223,16 @@ class FileJournal:
         return self._segments[0].sequence
 
     def term_runs(self) -> list[tuple[int, int]]:
-        """[(first index of the run, term)], ascending, covering base_index+1..last_index."""
+        """Return (first index, term) for each run of equal terms in base_index+1..last_index, in order."""
         base, *runs = self._term_runs
         follows = runs[0][0] if runs else self._last_index + 1
         return [(base[0] + 1, base[1]), *runs] if follows > base[0] + 1 else runs
 
     def config_entries(self) -> list[Entry]:
-        """All held entries of KIND_CONFIG, ascending."""
+        """Return all stored `KIND_CONFIG` entries, in order."""
         return [self.entries(index, index, 0)[0] for index in self._config_indexes]
 
     def stats(self) -> JournalStats:
-        """The present sizes."""
         with self._lock:
             return JournalStats(
                 segments=len(self._segments),
@@ -249,7 +244,7 @@ class FileJournal:
             )
 
     def bytes_after(self, index: int) -> int:
-        """About what the entries above `index` take of the files."""
+        """Estimate the disk space used by the entries after `index`."""
         with self._lock:
             if index >= self.last_index:
                 return 0
@@ -259,10 +254,10 @@ class FileJournal:
             return max(between + self._offset - (start & _OFFSET_MASK), 0)
 
     def entries(self, lo: int, hi: int, bytes_max: int) -> list[Entry]:
-        """Entries lo..hi (both included), as many as fit into `bytes_max` of payload, at least one.
+        """Return the entries `lo` to `hi` inclusive, up to `bytes_max` of payload but at least one.
 
-        Requires base_index < lo <= hi <= last_index (else IndexError). Newest ones come from memory, others
-        are read and their checksums verified: raises JournalDamaged, StorageFailed.
+        Raises `IndexError` unless base_index < lo <= hi <= last_index. Recent entries come from the cache. Older ones
+        are read from disk and verified, which may raise `JournalDamaged` or `StorageFailed`.
         """
         with self._lock:
             self._raise_if_unusable()
@@ -285,14 +280,15 @@ class FileJournal:
                 lo += len(batch)
             return found
 
-    # Adding
+    # Appending
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Add contiguous entries; an index that exists already cuts the log there first. Buffered.
+        """Buffer contiguous entries. If the first index already exists, the log is truncated there first.
 
-        All or nothing: raises StorageFull if the entries do not fit into the space that could be allocated
-        (ask `has_room` before), ValueError for a gap, for entries at or below base_index and for an entry
-        larger than a segment, StorageFailed after a failure. May use the reserve.
+        The call is atomic, and may use the reserved space. Raises:
+        - `StorageFull` if not enough space can be allocated. Check `has_space` first.
+        - `ValueError` for a gap, an entry at or below `base_index`, or an entry larger than a segment.
+        - `StorageFailed` after an earlier failure.
         """
         if not entries:
             return
@@ -317,10 +313,10 @@ class FileJournal:
             self._trim_cache()
 
     def set_term_vote(self, term: int, voted_for: str) -> None:
-        """Record term and vote, ordered after earlier appends. Buffered; durable with the next `sync`.
+        """Buffer the term and vote after any earlier appends. The next `sync` makes them durable.
 
-        Raises ValueError if the term would fall, or the vote in a term would change; StorageFull only when
-        even the reserve is used up.
+        Raises `ValueError` if the term would decrease or a term's vote would change. Raises `StorageFull` only if the
+        reserved space is also exhausted.
         """
         vote = voted_for.encode()
         if len(vote) > fmt.VOTE_BYTES_MAX:
@@ -351,22 +347,22 @@ class FileJournal:
             self._forget_all(index, term)
 
     def roll(self) -> int:
-        """Go on in a new segment, so that `compact` can drop all that was written so far. Returns its sequence.
-        Buffered. Raises StorageFull."""
+        """Start a new segment, so that `compact` can delete all earlier writes. Return its sequence number.
+
+        The change is buffered. Raises `StorageFull`.
+        """
         with self._lock:
             self._raise_if_unusable()
             self._reserve_spares(1)
             segment = self._roll()
-            self._buffer_frame(
-                FrameKind.STATE, 0, 0, self._term, self._vote
-            )  # it gets its name with its first frame
+            self._buffer_frame(FrameKind.STATE, 0, 0, self._term, self._vote)  # a frame activates the segment
             return segment.sequence
 
     def has_space(self, size: int, *, use_reserve: bool = False) -> bool:
-        """Whether `size` more payload bytes certainly fit on the disk.
+        """Return whether `size` more payload bytes are guaranteed to fit on disk.
 
-        A part of the preallocated space is a reserve: it counts only with `use_reserve`. False means that the
-        disk is full; it is asked again at most every `retry_space_after_s`.
+        The reserved part of the preallocated space counts only with `use_reserve`. While the disk is full, allocation
+        is retried at most every `retry_space_after_s`.
         """
         needed = size + _SPACE_MARGIN_BYTES + (0 if use_reserve else self._settings.reserve_bytes)
         with self._lock:
@@ -377,13 +373,13 @@ class FileJournal:
                     return False
             return True
 
-    # On the disk
+    # Syncing and compaction
 
     def sync(self) -> None:
-        """*(thread)* Everything appended or set before this call is on the disk when it returns.
+        """Flush all earlier writes to disk. Runs in a worker thread.
 
-        Writes made meanwhile belong to the next call. Raises StorageFailed on any error; the journal then
-        refuses everything that follows.
+        Concurrent writes are left for the next call. Any error raises `StorageFailed`, after which the journal rejects
+        all operations.
         """
         with self._disk_lock:
             with self._lock:
@@ -414,7 +410,7 @@ class FileJournal:
         segment = self._segment_of(self._synced_position >> _OFFSET_BITS)
         for run in runs:
             if run.segment is not segment:
-                # The old segment is complete on the disk before the next one exists under its name.
+                # The old segment must be fully on disk before the next one gets its final name.
                 self._files.sync_data(segment.descriptor)
                 segment = run.segment
                 self._activate_segment(segment)
@@ -422,7 +418,7 @@ class FileJournal:
         self._files.sync_data(segment.descriptor)
 
     def _activate_segment(self, segment: _Segment) -> None:
-        """Turn a spare into the segment that its head says."""
+        """Turn a spare into a regular segment by writing its header and renaming the file."""
         head = segment.head
         assert head is not None
         self._files.write_at(segment.descriptor, [head], 0)
@@ -434,10 +430,10 @@ class FileJournal:
         segment.head = None
 
     def compact(self, index: int) -> None:
-        """*(thread)* Entries up to `index` are not needed: drop whole segments that hold nothing newer.
+        """Delete the segments that contain no entry after `index`. Runs in a worker thread.
 
-        Files go oldest first, each durably before the next, and only when what makes them needless is on the
-        disk.
+        A file is deleted only after the writes that supersede it are on disk. Files are deleted oldest first, and each
+        deletion is synced before the next.
         """
         self.sync()
         with self._disk_lock:
@@ -482,7 +478,7 @@ class FileJournal:
         return dropped
 
     def close(self) -> None:
-        """Close the files. What was not synced is lost, as in a crash."""
+        """Close the files. Unsynced writes are lost, as in a crash."""
         with self._disk_lock, self._lock:
             self._closed = True
             for segment in self._segments + self._spares:
@@ -493,7 +489,7 @@ class FileJournal:
     # Buffering; the caller holds _lock
 
     def _append_entry(self, entry: Entry) -> None:
-        # The hot path: _put written out, as a call costs a third of it.
+        # Hot path: `_buffer_frame` is inlined, because the call would take a third of the time.
         payload = entry.payload
         size = len(payload) + fmt.FRAME_OVERHEAD_BYTES
         segment = self._segments[-1]
@@ -535,8 +531,9 @@ class FileJournal:
         self._buffered_bytes += size
 
     def _truncate_after(self, last: int) -> None:
-        """The log ends at `last` from now on (base_index <= last < last_index)."""
-        # Frame first, tables after: if it opens a segment, the head there tells of the log before the cut.
+        """Remove the entries after `last`. Requires base_index <= last < last_index."""
+        # Buffer the frame before updating the indexes. If it starts a new segment, the header must describe the log as
+        # it was before the truncation.
         oldest_needed = self._segment_with(last + 1).sequence
         self._buffer_frame(FrameKind.TRUNCATE, 0, last, self._term_at(last), b"")
         self._buffered_truncations.append((self._end_position(), oldest_needed))
@@ -566,7 +563,7 @@ class FileJournal:
         self._cache_first = base_index + 1
 
     def _roll(self) -> _Segment:
-        """Go on in a spare segment (there is one: _reserve_spares saw to it)."""
+        """Switch to a spare segment. `_reserve_spares` has ensured that one exists."""
         old = self._segments[-1]
         new = self._spares.pop(0)
         new.sequence = old.sequence + 1
@@ -587,7 +584,10 @@ class FileJournal:
         return new
 
     def _reserve_space(self, entries: Sequence[Entry], *, cuts: bool) -> None:
-        """See to it that the frames of `entries` (and a cut) fit. Raises StorageFull with nothing changed."""
+        """Allocate space for the frames of `entries`, plus a truncation frame if `cuts` is set.
+
+        Raises `StorageFull` without changing the log.
+        """
         limit = self._segments[-1].limit
         capacity = self._settings.segment_bytes
         offset = self._offset
@@ -613,7 +613,7 @@ class FileJournal:
                 )
 
     def _available_bytes(self) -> int:
-        """Payload bytes that fit into the space allocated now, not counting frames' own bytes."""
+        """Return the unused bytes in the allocated segments, ignoring frame overhead."""
         spare_bytes = sum(spare.limit - fmt.HEAD_BYTES for spare in self._spares)
         return spare_bytes + max(self._segments[-1].limit - self._offset, 0)
 
@@ -624,7 +624,7 @@ class FileJournal:
         return self._monotonic() - tried_at >= self._settings.retry_space_after_s
 
     def _make_spare(self) -> bool:
-        """Allocate a segment ahead of need; False if the disk is full. Any other error is final."""
+        """Preallocate a segment. Return False if the disk is full. Any other error is fatal."""
         self._allocation_tried_at = self._monotonic()
         try:
             spare = self._allocate_spare()
@@ -639,7 +639,7 @@ class FileJournal:
 
     def _allocate_spare(self) -> _Segment:
         size = self._settings.segment_bytes
-        # Asked first, because a refused allocation may fill the disk for a moment, and others live on it too.
+        # Check first, because a failed allocation can briefly fill a disk that other programs share.
         if self._files.free_bytes(self._directory) < size:
             raise OSError(errno.ENOSPC, "no space for another segment", self._directory)
         self._spare_count += 1
@@ -654,7 +654,7 @@ class FileJournal:
         return _Segment(0, path, size, self._files.salt(), descriptor)
 
     def _trim_cache(self) -> None:
-        """Drop the oldest cached entries above the bound, but none that is not in a file yet."""
+        """Evict the oldest entries while the cache is over its limit. Unwritten entries are never evicted."""
         limit = self._settings.cache_bytes_max
         while self._cached_bytes > limit and self._cache_first <= self._last_index:
             if self._position(self._cache_first) >= self._written_position:
@@ -665,10 +665,10 @@ class FileJournal:
     def _end_position(self) -> int:
         return self._segments[-1].sequence << _OFFSET_BITS | self._offset
 
-    # Where entries stand
+    # Locating entries
 
     def _segment_with(self, index: int) -> _Segment:
-        # Of segments that begin alike, only the last can have entries: the others were cut.
+        # If segments share a first index, only the last can have entries. The others were truncated.
         return self._segments[bisect_right(self._segments, index, key=_first_index) - 1]
 
     def _position(self, index: int) -> int:
@@ -681,11 +681,11 @@ class FileJournal:
     # Reading
 
     def _read(self, lo: int, hi: int, bytes_max: int) -> list[Entry]:
-        """Entries from the file of `lo`, from one read: at least one, not more than fit into it."""
+        """Return at least one entry, starting at `lo`, from a single block of its segment."""
         segment = self._segment_with(lo)
         offsets = segment.offsets[lo - segment.first : hi + 1 - segment.first]
         offset = offsets[0]
-        # Small entries need more for their frames than this: the rest comes with another read.
+        # This underestimates the frame overhead of small entries. Another read fetches the rest.
         frames = min((hi - lo + 1) * fmt.FRAME_OVERHEAD_BYTES, bytes_max)
         length = min(segment.limit - offset, bytes_max + frames + _READ_AHEAD_BYTES)
         try:
@@ -696,7 +696,7 @@ class FileJournal:
         for index, at in enumerate(offsets, lo):
             entry = fmt.entry_at(block, at - offset, segment.salt) if at - offset < len(block) else None
             if entry is None and found:
-                break  # beyond what was read: the next read begins with it, and knows
+                break  # probably past the block; the next read starts here and verifies it
             if entry is None or entry.index != index:
                 self._failure = self._corruption_error(
                     segment.path, offset, f"entry {index} does not read back"
@@ -706,7 +706,7 @@ class FileJournal:
         return found
 
     def _read_block(self, segment: _Segment, offset: int, length: int) -> bytes:
-        """`wanted` bytes, and more if the first frame has more."""
+        """Read `length` bytes at `offset`, or more if needed to complete the first frame."""
         descriptor = self._descriptor(segment)
         block = self._files.read_at(descriptor, length, offset)
         if len(block) < fmt.FRAME_OVERHEAD_BYTES:
@@ -724,7 +724,7 @@ class FileJournal:
         return segment.descriptor
 
     def _close_old_segments(self, keep_open: _Segment, *, in_use: int) -> None:
-        """Keep the number of open files in bounds; segments from `in_use` on are written and stay open."""
+        """Close the oldest files above the limit. Segments from `in_use` on are being written and stay open."""
         opened = [
             segment for segment in self._segments if segment.descriptor >= 0 and segment is not keep_open
         ]
@@ -740,7 +740,7 @@ class FileJournal:
 
     def _recover(self) -> None:
         self._files.make_directory(self._directory)
-        # A process that was killed between a rename and this call left names that are seen but not durable.
+        # A process killed between a rename and its sync leaves file names that are visible but not durable.
         self._files.sync_directory(self._directory)
         names: list[tuple[int, str]] = []
         for name in self._files.list_directory(self._directory):
@@ -765,7 +765,7 @@ class FileJournal:
             self._make_spare()
 
     def _adopt_spare(self, name: str, number: int) -> None:
-        """A spare that was left: only its head was ever written, and that is written anew."""
+        """Reuse or delete a leftover spare. It contains at most a header, which is overwritten on use."""
         path = self._path(name)
         self._spare_count = max(self._spare_count, number)
         descriptor = self._files.open(path)
@@ -792,8 +792,8 @@ class FileJournal:
         previous_end = self._offset
         self._segments.append(segment)
         if is_last:
-            # What a killed process left in memory gets to the disk, and is then read from there: after a
-            # failed sync memory may hold what the disk does not.
+            # Flush whatever a killed process left in the page cache, then read from the disk itself. After a failed
+            # sync, the cache may contain data that the disk does not.
             self._files.sync_data(descriptor)
             self._files.drop_cache(descriptor)
         data = self._files.read_at(descriptor, segment.limit, 0)
@@ -814,7 +814,7 @@ class FileJournal:
         end = self._replay(data, segment)
         self._offset = end
         if not is_last:
-            # Zeros in place of frames are found by the next segment, whose head tells where this one ended.
+            # Zeroed frames are detected by the next segment, whose header records where this one ended.
             if fmt.end_of_content(data, end) > end:
                 raise self._corruption_error(path, end, "a frame is damaged, and later segments exist")
             self._close_old_segments(segment, in_use=sequence)
@@ -834,7 +834,7 @@ class FileJournal:
             self._files.truncate(segment.descriptor, end)
         elif segment.limit == size:
             return
-        # Now the file is too short: after this cut, after a crash within one, or by new settings.
+        # The file is too short, because of this truncation, a crash during an earlier one, or new settings.
         segment.limit = end
         try:
             if self._files.free_bytes(self._directory) >= size - end:
@@ -847,7 +847,7 @@ class FileJournal:
         self._files.sync_data(segment.descriptor)
 
     def _replay(self, data: bytes, segment: _Segment) -> int:
-        """Take in the frames of one segment; returns where the last sound one ends."""
+        """Replay the frames of one segment, and return the end offset of the last valid frame."""
         salt = segment.salt
         view = memoryview(data)
         offsets, term_runs = segment.offsets, self._term_runs
@@ -900,7 +900,7 @@ class FileJournal:
             case FrameKind.TRUNCATE if self._base_index <= index <= self._last_index:
                 self._forget_from(index + 1)
             case FrameKind.TRUNCATE if index < self._base_index:
-                # What this cut left standing was in older segments, and those were compacted away.
+                # The entries that survived this truncation were in older segments, since compacted.
                 self._forget_all(index, frame.term)
             case FrameKind.RESET:
                 self._forget_all(index, frame.term)
@@ -917,7 +917,7 @@ class FileJournal:
             raise StorageFailed("the journal is closed")
 
     def _fail(self, error: BaseException) -> StorageFailed:
-        """Refuse everything from now on, because of `error`."""
+        """Mark the journal as permanently failed because of `error`, and return the exception to raise."""
         self._failure = StorageFailed(
             f"the journal in {self._directory} could not be read or written: {error}. The node stops; what "
             f"it had acknowledged is on the disk. Check the disk, then start it again"

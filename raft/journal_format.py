@@ -1,20 +1,19 @@
-"""The bytes of a journal segment: its head, its frames, and what the end of a segment says.
+"""The binary format of journal segments, and the detection of torn writes.
 
-Pure functions on bytes; nothing here touches a file. All numbers are little-endian.
+These are pure functions on bytes. All numbers are little-endian.
 
-    segment = head (512 bytes), frames, zeros (space that was allocated and not yet used) head    = CRC-32,
-    magic, format version, sequence, base index, base term, term, end of the previous segment,
-              salt, vote; zeros up to 512
-    frame   = CRC-32, length, index, term, synced, kind, tag, magic (32 bytes), payload (`length` bytes), 0xA5
+    segment = head (512 bytes), frames, zeros (allocated but unused space)
+    head    = CRC-32, magic, format version, sequence, base index, base term, term,
+              end of the previous segment, salt, vote; zero-padded to 512 bytes
+    frame   = CRC-32, length, index, term, synced, kind, tag, magic (32 bytes in total),
+              payload (`length` bytes), 0xA5
 
-- The CRC of a frame covers everything behind it but the last byte. It starts from the segment's random
-  `salt`, so bytes that a user stores in a payload, or that were left by another segment, are never taken for
-  a frame.
-- `synced` is how far this segment was known to be on the disk when the frame was made. It tells an unsynced
-  write that a crash tore (harmless: nobody was told of it) from damage to something that had been
-  acknowledged.
-- The last byte of the header and of the frame are never 0: a write that was cut short reads as zeros from the
-  cut on, so it shows.
+- A frame's CRC covers the rest of the frame except the last byte. It is seeded with the segment's random `salt`, so
+  payload bytes or leftovers of another segment are never mistaken for a frame.
+- `synced` is the offset up to which the segment was known to be on disk when the frame was created. It distinguishes a
+  torn write, which was never acknowledged and is harmless, from corruption of acknowledged data.
+- The last bytes of the frame header and of the frame are never 0. This reveals an interrupted write, whose missing part
+  reads as zeros.
 """
 
 from __future__ import annotations
@@ -27,8 +26,8 @@ from zlib import crc32
 from raft.storage_api import Entry
 
 HEAD_BYTES = 512
-SECTOR_BYTES = 512  # the unit in which disks keep or lose a write
-VOTE_BYTES_MAX = 400  # the head must hold it
+SECTOR_BYTES = 512  # the unit that a disk writes atomically
+VOTE_BYTES_MAX = 400  # must fit into the segment header
 TRAILER = b"\xa5"
 TRAILER_BYTE = 0xA5
 
@@ -38,37 +37,37 @@ _FORMAT_VERSION = 1
 
 CRC = struct.Struct("<I")
 COVERED_HEADER = struct.Struct("<IQQIBBH")  # length, index, term, synced, kind, tag, magic
-FRAME_HEADER = struct.Struct("<IIQQIBBH")  # the same behind the CRC
+FRAME_HEADER = struct.Struct("<IIQQIBBH")  # the CRC, followed by `COVERED_HEADER`
 FRAME_MAGIC = 0xD74A
 _FRAME_MAGIC_BYTES = FRAME_MAGIC.to_bytes(2, "little")
 FRAME_OVERHEAD_BYTES = FRAME_HEADER.size + len(TRAILER)
-_SEARCH_BYTES_MAX = 1 << 30  # bytes that the search for frames behind a bad one may sum up
+_SEARCH_BYTES_MAX = 1 << 30  # limit on the bytes checksummed when searching past a bad frame
 
 
 class FrameKind(IntEnum):
-    """What a frame says. Written once, never renumbered."""
+    """The type of a frame. The values are stored on disk and must never change."""
 
     STATE = 1  # term, and the vote as payload (empty: none)
     TRUNCATE = 2  # the log now ends at (index, term)
-    RESET = 3  # the log is now empty and starts behind (index, term): a snapshot was installed
+    RESET = 3  # a snapshot was installed: the log is empty and starts after (index, term)
     ENTRY = 4  # a log entry; `tag` is the entry's own kind
 
 
 @dataclass(frozen=True, slots=True)
 class SegmentHead:
-    """State of the whole journal at the moment this segment began."""
+    """A segment's header, which records the state of the journal when the segment was started."""
 
     sequence: int  # 1, 2, 3, ... without gaps
-    base_index: int  # last index of the log then; 0 = empty from the start
+    base_index: int  # last index of the log at that time; 0 for a new log
     base_term: int  # term of that entry
     term: int
     vote: bytes  # empty = none in this term
-    previous_end: int  # where the last frame of the segment before ends; 0 for the first segment
+    previous_end: int  # end offset of the previous segment's last frame; 0 for the first segment
     salt: int
 
 
 def encode_head(head: SegmentHead) -> bytes:
-    """The 512 bytes of `head`. Raises ValueError for a vote of more than VOTE_BYTES_MAX."""
+    """Encode `head` as 512 bytes. Raises `ValueError` if the vote is longer than `VOTE_BYTES_MAX`."""
     if len(head.vote) > VOTE_BYTES_MAX:
         raise ValueError(f"a vote of {len(head.vote)} bytes is longer than {VOTE_BYTES_MAX}")
     fields = _HEAD.pack(
@@ -87,7 +86,7 @@ def encode_head(head: SegmentHead) -> bytes:
 
 
 def decode_head(block: bytes) -> SegmentHead:
-    """The head in the first 512 bytes of a segment. Raises ValueError with the reason if it is not whole."""
+    """Decode the header in a segment's first 512 bytes. Raises `ValueError` if it is invalid."""
     if len(block) < HEAD_BYTES:
         raise ValueError(f"the file is shorter than a segment head ({len(block)} < {HEAD_BYTES} bytes)")
     (checksum,) = CRC.unpack_from(block)
@@ -106,7 +105,7 @@ def decode_head(block: bytes) -> SegmentHead:
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """One decoded frame and where it ends."""
+    """A decoded frame and its end offset."""
 
     kind: int
     tag: int
@@ -118,7 +117,7 @@ class Frame:
 
 
 def frame_at(data: bytes | memoryview, offset: int, salt: int) -> Frame | None:
-    """The frame that starts at `offset`, or None where there is no whole, sound one."""
+    """Return the frame that starts at `offset`, or None if it is incomplete or invalid."""
     if offset + FRAME_OVERHEAD_BYTES > len(data):
         return None
     checksum, length, index, term, synced, kind, tag, magic = FRAME_HEADER.unpack_from(data, offset)
@@ -133,7 +132,7 @@ def frame_at(data: bytes | memoryview, offset: int, salt: int) -> Frame | None:
 
 
 def entry_at(data: bytes, offset: int, salt: int) -> Entry | None:
-    """The log entry whose frame starts at `offset`, or None where there is no whole, sound one."""
+    """Return the log entry whose frame starts at `offset`, or None if it is incomplete or invalid."""
     if offset + FRAME_OVERHEAD_BYTES > len(data):
         return None
     checksum, length, index, term, _, kind, tag, magic = FRAME_HEADER.unpack_from(data, offset)
@@ -148,14 +147,13 @@ def entry_at(data: bytes, offset: int, salt: int) -> Entry | None:
 
 
 def diagnose_tail(data: bytes, offset: int, salt: int) -> str | None:
-    """What it means that no sound frame starts at `offset`, behind the last good one.
+    """Describe the corruption after the last valid frame, or return None if the tail is safe to truncate.
 
-    None: nothing was acknowledged from `offset` on. There is nothing there, or the remains of a write that a
-    crash cut short (zeros from some byte on) or of which it lost sectors (whole sectors of zeros); cut it
-    off. Otherwise the reason why this is damage to what was on the disk.
+    `offset` is the end of that frame. None means that nothing after it was acknowledged: the tail is empty, or is a
+    write that a crash interrupted (zeros from some byte on) or partly lost (whole sectors of zeros).
 
-    What cannot be told apart: damage to the very last unconfirmed batch that looks exactly like a lost
-    sector, that is, a frame that is wrong *and* has 512 aligned zero bytes. It counts as torn.
+    One case is ambiguous. Corruption in the final, unconfirmed batch looks like a lost sector if the invalid frame also
+    contains 512 aligned zero bytes. It is treated as a torn write.
     """
     end = end_of_content(data, offset)
     if end == offset:
@@ -174,11 +172,11 @@ def diagnose_tail(data: bytes, offset: int, salt: int) -> str | None:
 
 
 def _diagnose_last_frame(data: bytes, offset: int, end: int, salt: int) -> str | None:
-    """The bad frame at `offset` is the last thing there; `end` is behind its last byte that is not 0."""
+    """Diagnose an invalid final frame at `offset`. `end` is the offset after its last non-zero byte."""
     if end < offset + FRAME_HEADER.size:
         return None  # the write stopped within the header
     if not any(data[offset : offset + FRAME_HEADER.size]):
-        return None  # no frame was begun here; some other byte of the unused space is not 0
+        return None  # no frame starts here; the unused space has a stray non-zero byte
     _, length, *_ = FRAME_HEADER.unpack_from(data, offset)
     frame_end = offset + FRAME_OVERHEAD_BYTES + length
     if data[end - 1] == TRAILER_BYTE and _is_valid_with_end(data, offset, end, salt):
@@ -191,7 +189,7 @@ def _diagnose_last_frame(data: bytes, offset: int, end: int, salt: int) -> str |
 
 
 def _is_valid_with_end(data: bytes, offset: int, end: int, salt: int) -> bool:
-    """Would the frame be sound if it ended at `end`?"""
+    """Return whether the frame's checksum would match if the frame ended at `end`."""
     length = end - offset - FRAME_OVERHEAD_BYTES
     if length < 0:
         return False
@@ -202,11 +200,11 @@ def _is_valid_with_end(data: bytes, offset: int, end: int, salt: int) -> bool:
 
 
 class _SearchTooLongError(Exception):
-    """Only a payload built for it makes the search this long."""
+    """The search for later frames exceeded its budget. Only a crafted payload causes this."""
 
 
 def _find_later_frames(data: bytes, offset: int, end: int, salt: int) -> tuple[int | None, int]:
-    """Where the first sound frame behind `offset` starts, and the highest `synced` of all such frames."""
+    """Return the start of the first valid frame after `offset`, and the highest `synced` of such frames."""
     first: int | None = None
     known_synced = 0
     budget = _SEARCH_BYTES_MAX
@@ -229,7 +227,7 @@ def _find_later_frames(data: bytes, offset: int, end: int, salt: int) -> tuple[i
 
 
 def _has_zeroed_sector(data: bytes, start: int, end: int) -> bool:
-    """Is any disk sector, as far as it lies in [start, end), nothing but zeros?"""
+    """Return whether the part of any disk sector within [start, end) is all zeros."""
     position = start
     while position < end:
         border = min(end, (position // SECTOR_BYTES + 1) * SECTOR_BYTES)
@@ -243,9 +241,9 @@ _ZEROS = bytes(1 << 16)
 
 
 def end_of_content(data: bytes, offset: int) -> int:
-    """Behind the last byte that is not 0, at least `offset`."""
+    """Return the offset after the last non-zero byte, but at least `offset`."""
     end = len(data)
-    # Mostly tens of MiB of zeros: compared in pieces, which is ten times as fast as a search.
+    # The tail is usually tens of MiB of zeros. Comparing blocks is ten times as fast as searching.
     while end > offset:
         begin = max(offset, end - len(_ZEROS))
         piece = data[begin:end]

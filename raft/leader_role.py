@@ -1,4 +1,4 @@
-"""The leader's side of the log: members and their progress, appends, heartbeats, and what is committed (5.3, 5.4)."""
+"""The leader's side of log replication: appends, heartbeats and commits (paper, sections 5.3 and 5.4)."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ if TYPE_CHECKING:
     from raft.core import Core
 
 _PROBE_BYTES_MAX = 65536
-"""Payload sent while it is not known where the logs meet."""
+"""The payload limit of an append while the follower's matching index is still unknown."""
 
 
 def append_own(core: Core, entries: list[Entry]) -> None:
-    """The leader's entries: into its log, and on their way to its disk."""
+    """Append the leader's own entries to its log, and queue their journal write."""
     size = sum(len(entry.payload) for entry in entries)
     core._uncommitted.append((entries[-1].index, size))
     core.uncommitted_bytes += size
@@ -42,7 +42,7 @@ def append_own(core: Core, entries: list[Entry]) -> None:
 
 
 def track_members(core: Core, now: float) -> None:
-    """One Progress per other member of the newest configuration."""
+    """Ensure that `core.progress` has exactly one entry for each peer in the newest configuration."""
     config = core.log.config
     members = config.voters.keys() | config.learners.keys()
     for peer in sorted(members):
@@ -53,7 +53,7 @@ def track_members(core: Core, now: float) -> None:
 
 
 def config_changed(core: Core) -> None:
-    """The members of the log are others now: tell the shell, and follow their progress."""
+    """Report a membership change to the driver. On the leader, also update the tracked peers."""
     if core.role is Role.LEADER:
         # Silence before this moment does not count against a new member.
         core._track_members(core._heartbeat_at)
@@ -62,7 +62,7 @@ def config_changed(core: Core) -> None:
 
 
 def check_caught_up(core: Core, node_id: str) -> None:
-    """May this learner vote? Raises MembershipRefused."""
+    """Raise `MembershipRefused` unless `node_id` is a learner that has caught up enough to vote."""
     progress = core.progress.get(node_id)
     if progress is None:
         raise MembershipRefused(f"{node_id} is not a learner; a new voter begins as one")
@@ -74,7 +74,7 @@ def check_caught_up(core: Core, node_id: str) -> None:
 
 
 def lead(core: Core, now: float) -> None:
-    """Everything a leader does after a batch of events: commit, reads, replication, hand-over."""
+    """Do the leader's work after a batch of events: commits, reads, replication and leadership transfer."""
     if core.rests and not core._quiet_beats:
         core.rests = False
         core._heartbeat_at = min(core._heartbeat_at, now + core._settings.heartbeat_interval_s)
@@ -100,7 +100,7 @@ def lead(core: Core, now: float) -> None:
 
 
 def advance_commit(core: Core, now: float) -> None:
-    """Commit what a majority of voters has on disk, if it is of this term (paper, 5.4.2; figure 8)."""
+    """Commit the highest current-term entry that a majority has on disk (paper, 5.4.2 and figure 8)."""
     core._match_dirty = False
     voters = core.log.config.voters
     progress = core.progress
@@ -120,8 +120,10 @@ def advance_commit(core: Core, now: float) -> None:
 
 
 def leave(core: Core, now: float) -> None:
-    """The removal of this leader is committed: tell the others, let the furthest one campaign, step
-    down."""
+    """Step down because this leader's removal is committed.
+
+    The peers are sent the commit index, and the most up-to-date voter is told to start an election.
+    """
     core._notice_commit()
     peers = [peer for peer in core.progress if peer in core.log.config.voters]
     successor = max(peers, key=lambda peer: (core.progress[peer].match, peer))
@@ -138,7 +140,7 @@ def notice_commit(core: Core) -> None:
 
 
 def heartbeat(core: Core, peer: str, progress: FollowerProgress, *, is_due: bool = False) -> None:
-    # Capped to what this member has acknowledged in this term: more could be another log's entries.
+    # Cap it at the index acknowledged in this term. The member's later entries may differ from ours.
     commit = min(core.commit_index, progress.match)
     commit_term = core.log.term_at(commit) if commit >= core.log.base_index else 0
     progress.commit_sent = max(progress.commit_sent, commit)
@@ -146,26 +148,26 @@ def heartbeat(core: Core, peer: str, progress: FollowerProgress, *, is_due: bool
 
 
 def tick_leader(core: Core, now: float) -> None:
-    """What is due: heartbeats, check-quorum, a transfer that takes too long."""
+    """Handle the leader's timers: heartbeats, check-quorum and the leadership transfer timeout."""
     settings = core._settings
     if now >= core._transfer_deadline:
         core.transfer_target = None
         core._transfer_deadline = inf
     if now >= core._round_at:
-        core._round_at = inf  # `lead` follows
+        core._round_at = inf  # `lead` runs next and starts the round
     if now >= core._commit_notice_at:
         core._notice_commit()
     if now < core._heartbeat_at:
         return
     if now - core._heartbeat_at > settings.stall_s:
-        # This process stood still, so silence proves nothing; one heartbeat interval to catch up on the
+        # This process was stalled, so the peers' silence proves nothing. Allow one heartbeat interval to read the
         # sockets.
         for progress in core.progress.values():
             contact_min = now - settings.election_timeout_max_s + settings.heartbeat_interval_s
             progress.last_contact_at = max(progress.last_contact_at, contact_min)
     if core.rests:
         for progress in core.progress.values():
-            if progress.rest_s:  # it has answered, and was not asked since: that silence is not its own
+            if progress.rest_s:  # it replied to the last heartbeat, so its silence is expected
                 progress.last_contact_at = max(progress.last_contact_at, now - settings.heartbeat_interval_s)
     core._quiet_beats += 1
     core.rests = _can_go_idle(core)
@@ -188,14 +190,18 @@ def tick_leader(core: Core, now: float) -> None:
             progress.mode is ReplicationMode.PROBE
             or progress.match == progress.match_at_heartbeat < progress.next - 1
         ):
-            # Unanswered for a whole interval: perhaps lost. An empty Append shows where the follower is.
+            # An append with no reply for a whole interval may be lost. An empty one finds the follower's position.
             progress.probe_due = True
         progress.match_at_heartbeat = progress.match
         progress.rest_s = 0.0
 
 
 def _can_go_idle(core: Core) -> bool:
-    """Has nothing happened for a while, and has every member all entries, answered, and the patience?"""
+    """Return whether the leader may switch to the idle heartbeat interval.
+
+    The group must have been inactive for a while. Every member must have all entries, and must have replied that it
+    accepts the longer interval.
+    """
     settings = core._settings
     return (
         core._quiet_beats > settings.rest_after_beats
@@ -208,14 +214,14 @@ def _can_go_idle(core: Core) -> bool:
 
 
 def _next_idle_heartbeat_at(settings: Settings, now: float) -> float:
-    """The next moment in phase; not one that leaves no time for the answers."""
+    """Return the next heartbeat time aligned to `phase_s`, skipping one that is too close for replies."""
     interval_s = settings.rest_interval_s
     beats = floor((now + interval_s / 50 - settings.phase_s) / interval_s) + 1
     return settings.phase_s + beats * interval_s
 
 
 def replicate(core: Core, now: float, peer: str, progress: FollowerProgress) -> None:
-    """Send what the member lacks, as far as its window allows."""
+    """Send the member its missing entries, as far as its flow control window allows."""
     settings = core._settings
     log = core.log
     if progress.mode is ReplicationMode.SNAPSHOT:
@@ -238,8 +244,7 @@ def replicate(core: Core, now: float, peer: str, progress: FollowerProgress) -> 
 
 
 def send_append(core: Core, now: float, peer: str, progress: FollowerProgress, bytes_max: int) -> None:
-    """One Append from `progress.next` on; or the start of a snapshot, when the log does not reach
-    back."""
+    """Send one `Append` starting at `progress.next`, or start a snapshot if that entry is compacted."""
     log = core.log
     progress.probe_due = False
     prev_index = progress.next - 1
@@ -264,7 +269,7 @@ def on_append_reply(core: Core, now: float, sender: str, message: AppendReply) -
     if message.round > progress.acked_round:
         progress.acked_round = message.round
     if message.match > core.log.last_index:
-        return  # it claims entries that this leader never made: not a peer of this protocol
+        return  # protocol violation: it claims entries that this leader does not have
     if progress.acknowledge(message.match):
         core._match_dirty = True
     if progress.mode is not ReplicationMode.REPLICATE and progress.match >= core.log.base_index:
@@ -272,8 +277,8 @@ def on_append_reply(core: Core, now: float, sender: str, message: AppendReply) -
     elif progress.mode is ReplicationMode.PROBE or (
         progress.snapshot is not None and progress.match >= progress.snapshot.index
     ):
-        # It stands below what this log reaches back to, perhaps after a snapshot that was overtaken
-        # meanwhile: probing there starts the newest one.
+        # The member needs compacted entries, perhaps because its snapshot became outdated during the transfer. Probing
+        # there starts a transfer of the newest snapshot.
         progress.probe_from(progress.match + 1)
 
 
@@ -285,7 +290,7 @@ def on_append_reject(core: Core, now: float, sender: str, message: AppendReject)
     if message.round > progress.acked_round:
         progress.acked_round = message.round
     if message.prev_index <= progress.match or progress.mode is ReplicationMode.SNAPSHOT:
-        return  # late: it has acknowledged more since
+        return  # stale rejection
     if progress.mode is ReplicationMode.REPLICATE:
         progress.probe_from(progress.match + 1)
     elif message.prev_index == progress.next - 1:

@@ -1,7 +1,7 @@
-"""The replicated log as the core sees it: terms of all entries, payloads of the newest ones.
+"""The core's in-memory view of the log: the terms of all entries, and the payloads of the newest.
 
-Pure bookkeeping: what is older than the tail in memory is read through a callable. The owner of every index
-here is `core.Core`; nothing else changes a `Log`.
+This module does no I/O. Entries older than the in-memory tail are read through a callback. Only `core.Core` modifies a
+`Log`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import msgspec
 from raft.storage_api import KIND_CONFIG, Config, Entry
 
 ReadEntries = Callable[[int, int, int], list[Entry]]
-"""(lo, hi, bytes_max) -> entries lo..hi as far as they fit, at least one; as `Journal.entries`."""
+"""A callback `(lo, hi, bytes_max)` that reads entries like `Journal.entries`."""
 
 _config_decoder = msgspec.msgpack.Decoder(Config)
 
@@ -63,7 +63,7 @@ class Log:
         return self._configs[-1][0]
 
     def config_at(self, index: int) -> Config:
-        """The newest membership at or below `index`."""
+        """Return the newest membership at or below `index`."""
         for position, config in reversed(self._configs):
             if position <= index:
                 return config
@@ -80,18 +80,18 @@ class Log:
         return self._run_terms[position] if position >= 0 else self.base_term
 
     def matches(self, index: int, term: int) -> bool:
-        """Whether the log holds an entry at `index` of `term`."""
+        """Return whether the log has an entry with this index and term."""
         return self.base_index <= index <= self.last_index and self.term_at(index) == term
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Whether a log ending so is at least as up to date as this one (Raft paper, section 5.4.1)."""
+        """Return whether a log with this last entry is at least as up to date as ours (paper, section 5.4.1)."""
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def find_possible_match(self, index: int, term: int) -> tuple[int, int]:
-        """The highest (index, its term) here with that index <= `index` and that term <= `term`: where logs
-        may agree.
+        """Return the (index, term) of the last entry at which another log may match this one.
 
-        The base is the floor: what is below it is committed.
+        That is the last entry whose index is at most `index` and whose term is at most `term`. The result is never
+        below the base, because everything up to the base is committed.
         """
         index = min(index, self.last_index)
         while index > self.base_index:
@@ -104,7 +104,7 @@ class Log:
         return self.base_index, self.base_term
 
     def append(self, entries: Sequence[Entry]) -> bool:
-        """Add contiguous entries behind last_index. True if a membership entry is among them."""
+        """Append contiguous entries after `last_index`. Return whether any is a membership entry."""
         assert entries[0].index == self.last_index + 1
         terms = self._run_terms
         bytes_added = 0
@@ -112,7 +112,7 @@ class Log:
         for entry in entries:
             bytes_added += len(entry.payload)
             if not terms or terms[-1] != entry.term:
-                assert entry.term >= self.last_term  # equal only right behind the base
+                assert entry.term >= self.last_term  # equal only directly after the base
                 self._run_firsts.append(entry.index)
                 terms.append(entry.term)
             if entry.kind == KIND_CONFIG:
@@ -124,7 +124,7 @@ class Log:
         return has_config
 
     def truncate(self, index: int) -> bool:
-        """Remove `index` and everything behind it. True if a membership entry went with it."""
+        """Remove the entries from `index` on. Return whether any was a membership entry."""
         assert self.base_index < index <= self.last_index
         while self._run_firsts and self._run_firsts[-1] >= index:
             self._run_firsts.pop()
@@ -145,7 +145,10 @@ class Log:
         return had_config
 
     def slice(self, lo: int, hi: int, bytes_max: int, entries_max: int) -> list[Entry]:
-        """Entries lo..hi as far as they fit, at least one. Requires base_index < lo <= hi <= last_index."""
+        """Return entries lo..hi within the limits, but at least one.
+
+        Requires base_index < lo <= hi <= last_index.
+        """
         assert self.base_index < lo <= hi <= self.last_index
         hi = min(hi, lo + entries_max - 1)
         if lo < self._tail_first:
@@ -160,14 +163,13 @@ class Log:
         return entries
 
     def trim(self, index: int) -> None:
-        """Forget the oldest payloads in memory up to `index` if the tail is over its bound; the journal has
-        them."""
+        """Evict the oldest payloads, up to `index`, if the tail exceeds its limit. They stay in the journal."""
         if self._tail_bytes <= self._tail_bytes_max and len(self._tail) <= 65536:
             return
         self._evict(index, self._tail_bytes_max * 3 // 4, 49152)
 
     def evict(self, index: int) -> None:
-        """The same for all of them: nobody is behind."""
+        """Evict all payloads up to `index` from memory. Called when no member is lagging."""
         self._evict(index, 0, 0)
 
     def _evict(self, index: int, bytes_target: int, count_target: int) -> None:
@@ -180,7 +182,7 @@ class Log:
         self._tail_first += drop
 
     def compacted(self, index: int) -> None:
-        """The journal dropped everything up to `index`."""
+        """Record that the journal has dropped all entries up to `index`."""
         if index <= self.base_index:
             return
         self.base_term = self.term_at(index)
@@ -189,7 +191,7 @@ class Log:
         self._configs = [(position, config)] + [pair for pair in self._configs if pair[0] > index]
         keep = bisect_right(self._run_firsts, index)
         if keep and index < self.last_index:
-            # The run that reaches over the new base starts behind it now, unless the next one does.
+            # The run that spans the new base now starts right after it, unless the next run starts there.
             following = self._run_firsts[keep] if keep < len(self._run_firsts) else self.last_index + 1
             if following > index + 1:
                 keep -= 1
@@ -204,7 +206,7 @@ class Log:
         self.base_index = index
 
     def reset(self, index: int, term: int, config: Config) -> None:
-        """Drop everything: a snapshot of `index` takes the log's place."""
+        """Drop all entries, because a snapshot at `index` replaces the log."""
         self.base_index = self.last_index = index
         self.base_term = term
         self._run_firsts.clear()
@@ -215,7 +217,7 @@ class Log:
         self._tail_bytes = 0
 
     def check_invariants(self) -> None:
-        """For tests: the redundant copies agree."""
+        """Assert that the redundant fields are consistent. Used by tests."""
         assert self.base_index <= self.last_index
         assert self._tail_first + len(self._tail) == self.last_index + 1
         assert self._tail_bytes == sum(len(entry.payload) for entry in self._tail)
@@ -231,7 +233,7 @@ class Log:
 
 
 def decode_config(payload: bytes) -> Config:
-    """The membership in a KIND_CONFIG entry. Raises ValueError."""
+    """Decode the payload of a `KIND_CONFIG` entry. Raises `ValueError` if it is invalid."""
     try:
         return _config_decoder.decode(payload)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -239,5 +241,5 @@ def decode_config(payload: bytes) -> Config:
 
 
 def encode_config(config: Config) -> bytes:
-    """Payload of a KIND_CONFIG entry; equal memberships have equal bytes."""
+    """Encode the payload of a `KIND_CONFIG` entry. Equal memberships produce equal bytes."""
     return msgspec.msgpack.encode(config, order="deterministic")

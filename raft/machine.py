@@ -1,4 +1,4 @@
-"""The faces of a member towards its user: the state machine it drives, the events it tells, its status."""
+"""The interfaces between Raft and the application: state machine, metrics, events and status."""
 
 from __future__ import annotations
 
@@ -10,65 +10,72 @@ from raft.effects import ConfigChanged, Role, RoleChanged
 
 
 class StateMachine(Protocol):
-    """What the log drives. Called on the event loop, except where *(thread)* is said.
+    """The replicated state machine. Methods are called on the event loop unless stated otherwise.
 
-    Equal commands in equal order must give equal states and equal results on every member.
+    It must be deterministic: the same commands in the same order must produce the same state and results on every
+    member.
     """
 
     @property
     def applied_index(self) -> int:
-        """Last index whose effects are in the state as restored from its own store; 0: empty. Read once, at
-        start."""
+        """The last index included in the state restored from its own store, or 0. Read once, at startup."""
         ...
 
     def apply(self, index: int, term: int, commands: Sequence[bytes]) -> Sequence[object]:
-        """Apply one whole entry. Called for every index, in order, each once; no-ops and membership entries
-        come with no commands. Returns one result per command, for those who proposed them. An exception
-        stops the node."""
+        """Apply one entry, and return one result per command for the proposers.
+
+        This is called exactly once for every index, in order. No-op and membership entries have no commands. An
+        exception stops the node.
+        """
         ...
 
     def durable_index(self) -> int:
-        """Everything up to here is in the state machine's own durable store. The log may be compacted up to
-        the smaller of this and the oldest snapshot; one without a store of its own returns the newest index
-        it has applied."""
+        """Return the last index that is saved in the state machine's own durable store.
+
+        The log may be compacted up to this index or the oldest snapshot's, whichever is lower. A state machine without
+        its own store returns its applied index.
+        """
         ...
 
     def begin_snapshot(self) -> tuple[int, Iterator[bytes]]:
-        """(applied index the snapshot stands for, its chunks). The iterator is consumed *(thread)* while
-        apply goes on, so it must not look at what apply changes."""
+        """Start a snapshot, and return its applied index and an iterator over its chunks.
+
+        A worker thread consumes the iterator while `apply` continues, so it must not read anything that `apply`
+        modifies.
+        """
         ...
 
     def restore(self, index: int, term: int, chunks: Iterable[bytes]) -> None:
-        """*(thread)* Replace the state by a snapshot. Nothing else is called until it returns."""
+        """Replace the state with a snapshot. Runs in a worker thread, and no other method runs meanwhile."""
         ...
 
 
 class RaftMeter(Protocol):
-    """Who wants to know how long things take, in seconds. Called on the event loop; must not raise."""
+    """Receives latency measurements, in seconds. It is called on the event loop and must not raise."""
 
     def synced(self, seconds: float, /) -> None:
-        """The journal was synced to the disk."""
+        """Record the duration of a journal sync."""
         ...
 
     def committed(self, seconds: float, /) -> None:
-        """An entry of this leader was applied, so long after its append."""
+        """Record the time from appending an entry to applying it, on the leader."""
         ...
 
     def applied(self, seconds: float, /) -> None:
-        """Committed entries were applied: one turn of the event loop."""
+        """Record the time spent applying committed entries in one event loop iteration."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class LeaderReady:
-    """This node leads `term` and has applied everything committed before: a scheduler may start."""
+    """Reports that this node leads `term` and has applied all earlier commits, so a scheduler may start."""
 
     term: int
 
 
 @dataclass(frozen=True, slots=True)
 class NodeStopped:
-    """The node stopped by itself because of `error`."""
+    """Reports that a fatal `error` has stopped the node."""
 
     error: BaseException
 
@@ -78,7 +85,7 @@ Event = RoleChanged | ConfigChanged | LeaderReady | NodeStopped
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftStatus:
-    """A moment of one member. Latencies are seconds: the mean of recent ones, new ones counting a tenth."""
+    """The current status of a member. Latencies are exponential moving averages (weight 0.1), in seconds."""
 
     node_id: str
     role: Role
@@ -93,7 +100,7 @@ class RaftStatus:
     voters: Mapping[str, str]
     learners: Mapping[str, str]
     match: Mapping[str, int]
-    """On the leader: what each other member has acknowledged."""
+    """The highest index that each peer has acknowledged. Set only on the leader."""
     proposals_waiting: int
     proposals_waiting_bytes: int
     uncommitted_bytes: int
@@ -110,14 +117,14 @@ class RaftStatus:
     snapshot_bytes_received_total: int
     sync_latency_s: float
     commit_latency_s: float
-    """From the entry's append to its apply, on the leader."""
+    """The time from appending an entry to applying it, on the leader."""
     failure: str | None
     messages_unknown_total: int = 0
-    """Of kinds that this version does not know."""
+    """The number of messages skipped because this version does not know their kind."""
 
 
 class RaftCounters:
-    """What `Status` reports besides the core's state."""
+    """The counters and latencies that `RaftStatus` reports in addition to the core's state."""
 
     __slots__ = (
         "commands_applied",

@@ -1,9 +1,10 @@
-"""What voters tell each other: frozen structs in msgpack, several to a frame.
+"""The Raft messages and their msgpack encoding.
 
-Every message carries its sender's term. The sender's id is not in the message: the transport knows who is at
-the other end of a link. A frame is an msgpack array `[message, ...]`, each message an array that begins
-with its kind. Unknown trailing fields are ignored, so newer peers may add some; messages of unknown kinds
-are skipped and counted; a message that cannot be decoded otherwise is dropped with its frame and counted.
+Every message carries its sender's term, but not its id, because the transport knows the peer of each connection. A
+frame is a msgpack array `[message, ...]`, and each message is an array that starts with its kind.
+
+Unknown trailing fields are ignored, so newer peers may add fields. Messages of unknown kinds are skipped and counted.
+After any other decoding error, the whole frame is dropped and counted.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ import msgspec
 from raft.storage_api import Entry, SnapshotMeta
 
 PROTOCOL_VERSION = 1
-"""In the hello of every link; peers that speak another one are refused there."""
+"""The version sent in each connection's handshake. Peers with a different version are rejected."""
 
 
 class PreVoteRequest(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """Would you vote for me in `term`? Nothing changes by asking (dissertation, section 9.6)."""
+    """Asks whether the receiver would grant a vote in `term`, without changing it (dissertation, 9.6)."""
 
     term: int
     """The term the sender would campaign in: its own plus one."""
@@ -29,7 +30,7 @@ class PreVoteRequest(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=Fal
 
 class PreVoteReply(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
     term: int
-    """The replier's own term when it refuses, the asked term when it grants."""
+    """The requested term if the pre-vote is granted, otherwise the replier's own term."""
     granted: bool
 
 
@@ -40,7 +41,7 @@ class VoteRequest(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False)
     last_index: int
     last_term: int
     transfer: bool
-    """The leader itself asked for this election, so hearing a leader is no reason to refuse."""
+    """Whether the leader requested this election. If so, a live leader is no reason to deny the vote."""
 
 
 class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False):
@@ -49,7 +50,7 @@ class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False):
 
 
 class Append(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Raft paper, figure 2, AppendEntries. Without entries it probes, or tells the commit index."""
+    """AppendEntries (paper, figure 2). Without entries, it is a probe or announces the commit index."""
 
     term: int
     prev_index: int
@@ -69,36 +70,36 @@ class AppendReply(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False)
 
 
 class AppendReject(msgspec.Struct, frozen=True, array_like=True, tag=7, gc=False):
-    """The entry at `prev_index` is missing or of another term; or the sender's term is newer."""
+    """Reports that the entry at `prev_index` is missing or has another term, or that the leader is stale."""
 
     term: int
     prev_index: int
     hint_index: int
     """The highest index at which the logs may agree, as the follower sees it."""
     hint_term: int
-    """The follower's term there."""
+    """The follower's term at `hint_index`."""
     round: int
 
 
 class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
-    """The leader of `term` is here. `commit` is at most what the receiver has acknowledged in this term."""
+    """Shows that the leader is alive. `commit` is at most the index the receiver acknowledged in `term`."""
 
     term: int
     commit: int
     commit_term: int
-    """Term of the entry at `commit`: having that entry proves that everything up to it is the leader's."""
+    """The term of the entry at `commit`. A log with that entry matches the leader's up to it."""
     round: int
     rests: bool = False
-    """The next one that is due may take `rest_interval_s`."""
+    """Whether the leader is idle, so that the next scheduled heartbeat may take `rest_interval_s`."""
     is_due: bool = False
-    """It is one of these; others are for reads and commits, and say nothing of when the next one comes."""
+    """Whether this is a scheduled heartbeat. Extra ones, for reads and commits, do not affect the schedule."""
 
 
 class HeartbeatReply(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=False):
     term: int
     round: int
     rest_s: float = 0.0
-    """So far apart may heartbeats be that say `rests`; 0 of a release that does not know the word."""
+    """The longest idle heartbeat interval that the sender accepts. 0 if its release has no idle mode."""
 
 
 class ReadRequest(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=False):
@@ -112,17 +113,17 @@ class ReadReply(msgspec.Struct, frozen=True, array_like=True, tag=11, gc=False):
     term: int
     request_id: int
     index: int
-    """Apply up to here, then read; 0: refused, the receiver of the request is not the leader."""
+    """The index to apply before reading, or 0 if the request was rejected by a non-leader."""
 
 
 class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, tag=12, gc=False):
-    """Campaign at once: the leader hands over (dissertation, section 3.10)."""
+    """Tells the target of a leadership transfer to start an election now (dissertation, section 3.10)."""
 
     term: int
 
 
 class SnapshotChunk(msgspec.Struct, frozen=True, array_like=True, tag=13, gc=False):
-    """A piece of the snapshot file `meta`. Empty `data` asks how far the receiver is."""
+    """A chunk of the snapshot file `meta`. With empty `data`, it requests the receiver's current offset."""
 
     term: int
     meta: SnapshotMeta
@@ -134,7 +135,7 @@ class SnapshotChunk(msgspec.Struct, frozen=True, array_like=True, tag=13, gc=Fal
 
 
 class SnapshotReply(msgspec.Struct, frozen=True, array_like=True, tag=14, gc=False):
-    """The receiver holds `offset` bytes of the file named by `digest`."""
+    """Reports that the follower has stored `offset` bytes of the snapshot identified by `digest`."""
 
     term: int
     digest: bytes
@@ -193,21 +194,23 @@ def split_into_frames(batch: list[Message], bytes_max: int) -> Iterator[list[Mes
 
 
 def encode_frame(messages: Sequence[Message]) -> bytes:
-    """One frame for a peer; what `decode_known` reads."""
+    """Encode messages as one frame. The inverse is `decode_known_messages`."""
     return _encoder.encode(messages)
 
 
 PARTIAL_FRAME_NOTICE = encode_frame([])
-"""What a transport may deliver for each piece of a long frame: its sender lives."""
+"""An empty frame that a transport may deliver while a large one is arriving, to show the sender is alive."""
 
 
 def decode_known_messages(frame: bytes) -> tuple[list[Message], int]:
-    """The messages of a frame, and how many of unknown kinds were skipped. Raises ValueError for
-    what is not a frame of this protocol."""
+    """Return a frame's messages, and the number skipped because their kind is unknown.
+
+    Raises `ValueError` if the data is not a Raft frame.
+    """
     try:
         return _decoder.decode(frame), 0
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        pass  # rare: looked at again, one by one
+        pass  # rare: decode the messages one by one below
     known: list[Message] = []
     unknown = 0
     try:
@@ -222,12 +225,12 @@ def decode_known_messages(frame: bytes) -> tuple[list[Message], int]:
 
 
 def encode_commands(commands: Sequence[bytes]) -> bytes:
-    """Payload of a KIND_COMMANDS entry."""
+    """Encode the payload of a `KIND_COMMANDS` entry."""
     return _encoder.encode(commands)
 
 
 def decode_commands(payload: bytes) -> list[bytes]:
-    """The commands of a KIND_COMMANDS entry. Raises ValueError if it is none."""
+    """Decode the payload of a `KIND_COMMANDS` entry. Raises `ValueError` if it is invalid."""
     try:
         return _commands_decoder.decode(payload)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

@@ -1,7 +1,7 @@
-"""A member's log while the member is stopped: looked at, made the log of a group of one, or begun from a state.
+"""Offline operations on a stopped member's log: inspection, quorum recovery, and bootstrap from a snapshot.
 
-Read `OfflineLog` first. Everything here blocks, holds the directory's lock meanwhile, and leaves a log that `Raft.open`
-opens as any other. What protects a group from the members that it has left behind is not here (docs/adr/0010).
+Read `OfflineLog` first. The operations block, hold the directory lock, and leave a log that `Raft.open` can open
+normally. Fencing off the former members is handled elsewhere (docs/adr/0010).
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from raft.recovery import INCOMPLETE_MARKER, load_or_create_node_id, reconcile_j
 from raft.snapshots import FileSnapshotStore
 from raft.storage_api import KIND_COMMANDS, KIND_CONFIG, Config, Entry
 
-_READ_BYTES = 4 << 20  # of the log at once
+_READ_BYTES = 4 << 20  # batch size for reading the log
 
 
 class LogUnsuitable(RaftError):
-    """What was asked cannot be done with this directory; nothing was changed. The text says why and what to do."""
+    """The operation is not possible on this directory. Nothing was changed, and the message says what to do."""
 
     code = "log_unsuitable"
     definite = True
@@ -34,23 +34,26 @@ class LogUnsuitable(RaftError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogStatus:
-    """A stopped member's log."""
+    """A summary of a stopped member's log."""
 
     node_id: str
     term: int
     first_index: int
     last_index: int
-    last_term: int  # of the entry at `last_index`; of two logs the one with more here has seen more
+    last_term: int  # term of the last entry; the log with the higher one is more up to date
     snapshot_index: int
-    config: Config  # the newest one in the log: what the member would act on
+    config: Config  # the newest membership in the log, which the member would use
 
 
 class OfflineLog:
-    """The log in `<data_dir>/raft` of a member that does not run. A context manager; one at a time."""
+    """A context manager for exclusive access to a stopped member's log in `<data_dir>/raft`."""
 
     def __init__(self, data_dir: str | Path) -> None:
-        """Raises LogUnsuitable where there is no log, DataDirectoryLocked while the member runs, JournalDamaged,
-        StorageFailed."""
+        """Lock and open the log.
+
+        Raises `LogUnsuitable` if there is no log, `DataDirectoryLocked` if the member is running, `JournalDamaged` or
+        `StorageFailed`.
+        """
         directory = Path(data_dir) / "raft"
         if not (directory / "node_id").is_file() or not (directory / "journal").is_dir():
             raise LogUnsuitable(
@@ -79,12 +82,11 @@ class OfflineLog:
         self.close()
 
     def close(self) -> None:
-        """Let go of the directory."""
+        """Close the journal and release the directory lock."""
         self._journal.close()
         self._lock.release()
 
     def status(self) -> LogStatus:
-        """What the log holds now."""
         journal, latest = self._journal, self._snapshots.latest()
         config = latest.config if latest is not None else Config()
         for entry in journal.config_entries():
@@ -102,8 +104,11 @@ class OfflineLog:
         )
 
     def replay(self, machine: StateMachine) -> None:
-        """Bring `machine` to the end of the log: the snapshot if it is behind that, then every entry, those too of
-        which nobody knows whether they have a majority. As a start would, were this member alone."""
+        """Apply the whole log to `machine`, as starting a single-member group would.
+
+        The snapshot is restored first if it is newer than the machine's state. Entries that may not be committed are
+        applied too.
+        """
         index = restore_state_machine(self._journal, self._snapshots, machine)
         while index < self._journal.last_index:
             for entry in self._journal.entries(index + 1, self._journal.last_index, _READ_BYTES):
@@ -112,7 +117,7 @@ class OfflineLog:
                 index = entry.index
 
     def check_can_force_single_member(self) -> None:
-        """Raises LogUnsuitable as `become_single` does."""
+        """Raise `LogUnsuitable` if `force_single_member` would reject this log."""
         config = self.status().config
         if self._node_id not in config.voters:
             is_learner = self._node_id in config.learners
@@ -128,11 +133,13 @@ class OfflineLog:
             )
 
     def force_single_member(self, commands: Sequence[bytes] = ()) -> LogStatus:
-        """This member alone is the group from now on, in a new term; durable when it returns.
+        """Durably make this node the only member of its group, in a new term.
 
-        Every entry of its log counts as committed then, those too that had no majority. `commands` become the last
-        entry before the change. A kill in the middle leaves the old members, and repeating it is right. Raises
-        LogUnsuitable for a member that is no voter, and for the only member of its group.
+        Every entry in its log then counts as committed, even if it never reached a majority. `commands` are appended
+        just before the membership change. If the process is killed midway, the old membership remains and the call can
+        be repeated.
+
+        Raises `LogUnsuitable` if the node is not a voter, or is already the only member.
         """
         self.check_can_force_single_member()
         status = self.status()
@@ -153,7 +160,7 @@ class OfflineLog:
 
 
 def mark_incomplete(data_dir: str | Path, reason: str) -> None:
-    """From now on `Raft.open` refuses this directory with `reason`, until `mark_complete`. Durable."""
+    """Write a durable marker that makes `Raft.open` fail with `reason` until `mark_complete` is called."""
     directory = Path(data_dir) / "raft"
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     temporary = directory / (INCOMPLETE_MARKER + ".tmp")
@@ -161,13 +168,13 @@ def mark_incomplete(data_dir: str | Path, reason: str) -> None:
         file.write(reason + "\n")
         file.flush()
         os.fsync(file.fileno())
-    os.rename(temporary, directory / INCOMPLETE_MARKER)  # a mark without its reason is no help
+    os.rename(temporary, directory / INCOMPLETE_MARKER)  # atomic, so the marker always contains its reason
     _sync_directory(directory)
     _sync_directory(directory.parent)
 
 
 def mark_complete(data_dir: str | Path) -> None:
-    """The directory may be opened. Durable; what was written before must be so already."""
+    """Durably remove the marker of `mark_incomplete`. All earlier writes must already be durable."""
     directory = Path(data_dir) / "raft"
     (directory / INCOMPLETE_MARKER).unlink()
     _sync_directory(directory)
@@ -181,11 +188,13 @@ def bootstrap_from_snapshot(
     chunks: Iterable[bytes],
     commands: Iterable[bytes] = (),
 ) -> str:
-    """Make a log of a new group of one, whose state at `index` (an entry of `term`) is the snapshot `chunks`.
+    """Create the log of a new single-member group from a snapshot, and return the new node's id.
 
-    `commands` are the first entries after it, each its own; they are applied when the node starts. A member that is
-    added later gets the snapshot and what follows. Returns the new node's id. The caller has marked the directory
-    incomplete. Raises LogUnsuitable if there is a log already, StorageFull, StorageFailed.
+    `chunks` is the state at the entry (`index`, `term`). Each of `commands` becomes one entry after it, and is applied
+    when the node starts. Members added later receive the snapshot and those entries.
+
+    The caller must have called `mark_incomplete`. Raises `LogUnsuitable` if a log already exists, `StorageFull` or
+    `StorageFailed`.
     """
     directory = Path(data_dir) / "raft"
     if (directory / "node_id").exists() or (directory / "journal").exists():

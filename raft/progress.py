@@ -1,7 +1,9 @@
-"""What a leader knows of one other member, and how much it may send to it.
+"""The leader's replication progress and flow control for each peer.
 
-Probe: one message at a time until the logs meet. Replicate: optimistic, bounded by bytes and messages in
-flight. Snapshot: the entries it needs are gone; a file is on its way (states as in etcd's raft).
+The modes are those of etcd's raft:
+- Probe: send one message at a time until a matching index is found.
+- Replicate: send optimistically, within the limits on in-flight bytes and messages.
+- Snapshot: the entries that the peer needs are compacted, so a snapshot is being sent.
 """
 
 from __future__ import annotations
@@ -19,7 +21,10 @@ class ReplicationMode(Enum):
 
 
 class FollowerProgress:
-    """Invariants: `match < next`; in flight is `match+1..next-1` at most, and only in REPLICATE."""
+    """Tracks the replication to one peer.
+
+    Invariants: `match < next`. At most the entries `match+1..next-1` are in flight, and only in `REPLICATE` mode.
+    """
 
     __slots__ = (
         "acked_round",
@@ -42,32 +47,32 @@ class FollowerProgress:
 
     def __init__(self, *, next_index: int, now: float) -> None:
         self.match = 0
-        """Highest entry known to be equal to ours and on its disk."""
+        """The highest index known to match our log and to be on the peer's disk."""
         self.next = next_index
         self.mode = ReplicationMode.PROBE
         self.probe_due = True
-        """An (otherwise empty) Append should go out now."""
+        """Whether an `Append` should be sent now, even an empty one."""
         self.inflight: deque[tuple[int, int]] = deque()
         """(last index, payload bytes) of each unacknowledged Append."""
         self.inflight_bytes = 0
         self.last_contact_at = now
-        """When it last said something in our term."""
+        """The time of the peer's last reply in this term."""
         self.acked_round = 0
         self.commit_sent = 0
         self.match_at_heartbeat = 0
         self.rest_s = 0.0
-        """As its answer to the last heartbeat says; 0 without one."""
+        """The idle interval that the peer accepted in its reply to the last heartbeat, or 0 without a reply."""
         self.snapshot: SnapshotMeta | None = None
         self.snapshot_acked_bytes = 0
-        """Bytes it says it has."""
+        """The number of snapshot bytes that the peer has reported as stored."""
         self.snapshot_next = 0
-        """Where the next chunk to be read begins."""
+        """The offset of the next chunk to read."""
         self.snapshot_synced = False
-        """It has told us how far it is, so chunks may flow."""
+        """Whether the peer has reported its offset, so that chunks can be sent."""
         self.snapshot_retry_at = 0.0
 
     def acknowledge(self, match: int) -> bool:
-        """It has everything up to `match`. True if that is news."""
+        """Record that the peer has all entries up to `match`. Return whether its match index advanced."""
         while self.inflight and self.inflight[0][0] <= match:
             self.inflight_bytes -= self.inflight.popleft()[1]
         if match >= self.next:
@@ -87,7 +92,7 @@ class FollowerProgress:
         self.inflight_bytes = 0
 
     def replicate(self) -> None:
-        """The logs have met at `match`."""
+        """Switch to `REPLICATE` mode, now that the logs are known to agree up to `match`."""
         self.mode = ReplicationMode.REPLICATE
         self.next = self.match + 1
         self.snapshot = None
@@ -102,7 +107,7 @@ class FollowerProgress:
         self.snapshot_retry_at = retry_at
 
     def sent(self, last_index: int, size: int) -> None:
-        """An Append up to `last_index` is on its way."""
+        """Record an in-flight `Append` that ends at `last_index`."""
         self.inflight.append((last_index, size))
         self.inflight_bytes += size
         self.next = last_index + 1

@@ -1,4 +1,4 @@
-"""Commands on their way through a running leader: into an entry of the log, and on until that is applied."""
+"""Tracks commands on the leader from their proposal until they are applied."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from raft.messages import encode_commands
 from raft.settings import Settings
 
 COMMAND_OVERHEAD_BYTES = 5
-"""Of msgpack, around one command."""
+"""The msgpack overhead per command."""
 
 
 class ProposalQueue:
-    """Every command that was taken gets one answer: what `apply` returned for it, or an error."""
+    """Batches commands into entries, and resolves each command once, with its `apply` result or an error."""
 
     def __init__(self, settings: Settings, counters: RaftCounters, meter: RaftMeter | None) -> None:
         self._settings = settings
@@ -26,21 +26,23 @@ class ProposalQueue:
         self._meter = meter
         self._loop = asyncio.get_running_loop()
         self.queue: deque[tuple[bytes, asyncio.Future[Any]]] = deque()
-        """Commands that are in no entry yet, and who waits for them."""
+        """Commands that are not yet in an entry, with their futures."""
         self.queued_bytes = 0
         self.waiting: deque[tuple[int, float, list[asyncio.Future[Any]]]] = deque()
-        """(index, when appended, who waits for its commands' results), ascending."""
+        """Appended entries that are not yet applied, as (index, append time, futures), in index order."""
 
     def add(self, command: bytes) -> asyncio.Future[Any]:
-        """The last of the queue. Its bounds are the caller's to keep."""
+        """Queue `command` and return its future. The caller enforces the queue limits."""
         future: asyncio.Future[Any] = self._loop.create_future()
         self.queue.append((command, future))
         self.queued_bytes += len(command) + COMMAND_OVERHEAD_BYTES
         return future
 
     def pack(self, first_index: int, budget_bytes: int) -> list[bytes]:
-        """Turn what waits into entries, the first of them at `first_index`: as many commands to an entry as its bounds
-        allow. Returns the entries' payloads."""
+        """Batch queued commands into entries that start at `first_index`, and return their payloads.
+
+        Each entry holds as many commands as its limits allow. Batching stops when `budget_bytes` is used up.
+        """
         queue, settings = self.queue, self._settings
         count_max, bytes_max = settings.commands_per_entry_max, settings.entry_bytes_max
         payloads: list[bytes] = []
@@ -68,13 +70,13 @@ class ProposalQueue:
         return payloads
 
     def wait(self, index: int) -> asyncio.Future[Any]:
-        """For an entry without commands, the last one of the log."""
+        """Return a future for the entry at `index`, which must be the newest entry and have no commands."""
         future: asyncio.Future[Any] = self._loop.create_future()
         self.waiting.append((index, perf_counter(), [future]))
         return future
 
     def resolve_next(self, results: Sequence[object]) -> None:
-        """The first entry that is waited for was applied."""
+        """Resolve the futures of the oldest waiting entry, which has just been applied."""
         _, since, futures = self.waiting.popleft()
         took = perf_counter() - since
         self._counters.commit_latency_s += (took - self._counters.commit_latency_s) * 0.1
@@ -85,20 +87,20 @@ class ProposalQueue:
                 future.set_result(result)
 
     def reject_queued(self, error: RaftError) -> None:
-        """What is in no entry never will be."""
+        """Fail all commands that are not yet in an entry. They will never be appended."""
         fail_futures([future for _, future in self.queue], error)
         self.queue.clear()
         self.queued_bytes = 0
 
     def fail_in_flight(self, make_error: Callable[[int], RaftError]) -> None:
-        """Nobody here will know what becomes of the entries: `unknown(index)` says so."""
+        """Fail each appended entry's futures with `make_error(index)`, because its outcome is unknown."""
         waiting, self.waiting = self.waiting, deque()
         for index, _, futures in waiting:
             fail_futures(futures, make_error(index))
 
 
 def fail_futures(futures: Iterable[asyncio.Future[Any]], error: BaseException) -> None:
-    """The error for all who still wait."""
+    """Set `error` on every future that is still pending."""
     for future in futures:
         if not future.done():
             future.set_exception(error)

@@ -1,4 +1,4 @@
-"""The arithmetic of majorities. Pure functions."""
+"""Pure functions for quorum calculations."""
 
 from __future__ import annotations
 
@@ -6,23 +6,23 @@ from collections.abc import Collection, Iterable
 
 
 def majority(voters: int) -> int:
-    """How many of `voters` are a majority. Raises ValueError for an empty group."""
+    """Return the size of a majority of `voters`. Raises `ValueError` for an empty group."""
     if voters < 1:
         raise ValueError("a group without voters has no majority")
     return voters // 2 + 1
 
 
 def quorum_index(matched: Collection[int]) -> int:
-    """Highest log index that a majority of voters has on disk.
+    """Return the highest log index that a majority of voters has on disk.
 
-    `matched` has one entry per voter, the leader included when it is one, in any order; 0 means none. Says
-    nothing about terms: the caller also needs the entry to be of its own term (Raft paper, section 5.4.2).
-    Raises ValueError for an empty group.
+    `matched` has one index per voter in any order, including the leader if it is a voter. 0 means no entries. The
+    caller must also check that the entry is from its own term (paper, section 5.4.2). Raises `ValueError` for an empty
+    group.
     """
     count = len(matched)
     return sorted(matched)[count - majority(count)]
 
 
 def has_quorum(agreeing: Iterable[str], voters: Collection[str]) -> bool:
-    """Whether a majority of `voters` is among `agreeing`; others, and repetitions, count nothing."""
+    """Return whether `agreeing` includes a majority of `voters`. Non-voters and duplicates are ignored."""
     return len(set(agreeing).intersection(voters)) >= majority(len(voters))

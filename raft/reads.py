@@ -1,4 +1,7 @@
-"""Linearizable reads without a write: ReadIndex, one round of heartbeats for all that wait (dissertation, 6.4)."""
+"""The ReadIndex protocol for linearizable reads without a log write (dissertation, section 6.4).
+
+One round of heartbeats confirms all waiting reads.
+"""
 
 from __future__ import annotations
 
@@ -14,15 +17,19 @@ if TYPE_CHECKING:
 
 
 def refuse_forwarded(core: Core) -> None:
-    """Reads that were sent to a leader which is none any more."""
+    """Reject the reads that were forwarded to a former leader."""
     if core._forwarded:
         core._effects.append(ReadRefused(tuple(core._forwarded.values())))
         core._forwarded = {}
 
 
 def overlap_rounds(core: Core, now: float) -> None:
-    """Far apart, a read does not wait for the round before its own, which would double its time: that one is put aside,
-    and ends by itself. Rounds are spread over the round trip, or a crowd would use up all of them at once."""
+    """Allow a new read round to start before the previous one is confirmed.
+
+    Between distant members, waiting for the previous round would double the read latency. That round is set aside and
+    completes independently. Rounds are spaced across the round-trip time, so that a burst of reads does not use them
+    all at once.
+    """
     core._round_at = inf
     earlier, rounds_max = core._earlier_rounds, core._settings.read_rounds_max
     while earlier and _is_confirmed(core, earlier[0][0]):
@@ -43,9 +50,9 @@ def overlap_rounds(core: Core, now: float) -> None:
 
 
 def serve_reads(core: Core) -> None:
-    """Finish the round under way if a majority has answered it; start the next one for all that wait.
+    """Finish the current round if a majority has confirmed it, and start one for the waiting reads.
 
-    Only once the leader's own no-op is applied: before, it may not know everything that is committed.
+    No round starts until the leader's no-op is applied. Before that, the leader may not know all committed entries.
     """
     if core._round_reads and core._round_confirmed():
         core._finish_reads(core._round_reads, core._round_index)
@@ -74,7 +81,7 @@ def _is_confirmed(core: Core, earlier_round: int) -> bool:
 
 
 def finish_reads(core: Core, reads: list[tuple[str | None, int]], index: int) -> None:
-    """These may be answered, here or at the node that asked for them."""
+    """Release confirmed reads, either locally or by replying to the node that forwarded them."""
     local = tuple(context for peer, context in reads if peer is None)
     if local:
         core._effects.append(ReadReady(local, index))

@@ -1,6 +1,6 @@
-"""From what is on the disk to a running core: who this node is, a new group's first entry, what a crash left half done.
+"""Startup from disk: the node id, bootstrapping a new group, crash recovery, and building the core.
 
-Everything here blocks and runs in a worker thread before anything else does.
+The functions that access the disk block, so the driver runs them in a worker thread before the member starts.
 """
 
 from __future__ import annotations
@@ -20,13 +20,15 @@ from raft.storage_api import KIND_CONFIG, Config, Entry, Journal, SnapshotStore
 
 _NODE_ID_BYTES_MAX = 128
 INCOMPLETE_MARKER = "incomplete"
-"""While a file of this name is in the raft directory, what is there is half made; its text says by what."""
+"""The name of the file that flags a raft directory as partially initialized. It contains the reason."""
 
 
 def load_or_create_node_id(directory: Path, node_id: str | None, *, may_be_incomplete: bool = False) -> str:
-    """The name this data directory was given at first; makes it one. Durable before it is used.
+    """Return the directory's node id. On first use, create the id and store it durably.
 
-    Raises SettingsInvalid for a directory that somebody began to make and did not finish."""
+    Raises `SettingsInvalid` if the directory is only partially initialized, or if the id is invalid or differs from
+    `node_id`.
+    """
     unfinished = directory / INCOMPLETE_MARKER
     if not may_be_incomplete and unfinished.exists():
         reason = unfinished.read_bytes()[:1000].decode("utf-8", "replace").strip()
@@ -71,8 +73,10 @@ def _write_durably(path: Path, text: str) -> None:
 def bootstrap_log(
     journal: Journal, snapshots: SnapshotStore, node_id: str, initial_voters: Mapping[str, str] | None
 ) -> None:
-    """(thread) A founding voter begins its log with the membership: the same entry 1 of term 1 on each of
-    them."""
+    """Write the initial membership to a new log. Runs in a worker thread.
+
+    Every initial voter writes the same entry, at index 1 and term 1.
+    """
     is_new = journal.last_index == 0 and journal.term == 0 and snapshots.latest() is None
     if not is_new or (initial_voters is not None and not initial_voters):
         return
@@ -85,10 +89,10 @@ def bootstrap_log(
 
 
 def reconcile_journal(journal: Journal, snapshots: SnapshotStore) -> None:
-    """(thread) After a crash between a snapshot's install and the journal's reset, finish the reset.
+    """Finish the journal reset of a snapshot installation that a crash interrupted. Runs in a worker thread.
 
-    The snapshot's entries are committed, so a log that does not contain its last one is obsolete as a
-    whole."""
+    The snapshot's entries are committed, so a log that lacks the last of them is entirely obsolete.
+    """
     latest = snapshots.latest()
     if latest is None:
         if journal.base_index:
@@ -113,7 +117,7 @@ def reconcile_journal(journal: Journal, snapshots: SnapshotStore) -> None:
 
 
 def restore_state_machine(journal: Journal, snapshots: SnapshotStore, machine: StateMachine) -> int:
-    """(thread) Bring the state machine at least to the newest snapshot. Returns its applied index."""
+    """Restore the newest snapshot if the state is older, and return the applied index. Runs in a worker thread."""
     latest = snapshots.latest()
     applied = machine.applied_index
     if latest is not None and applied < latest.index:

@@ -1,4 +1,4 @@
-"""Every number the log can be tuned by, each with its reason."""
+"""The tunable settings of the Raft library."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from raft.errors import SettingsInvalid
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """Numbers of one voter. Timeouts should be alike on all members; the others are local choices."""
+    """The settings of one member. Timeouts should be the same on all members, and the rest may differ."""
 
     election_timeout_min_s: float = 0.45
     """Minimum time without leader contact before a follower starts an election. Within this time, it also refuses to
@@ -104,13 +104,16 @@ class Settings:
 
     @property
     def rest_timeout_min_s(self) -> float:
-        """Takes the place of `election_timeout_min_s` at rest. The longest wait stays as it is."""
+        """The minimum election timeout while the group is idle. The maximum does not change."""
         return self.election_timeout_max_s / 1.2
 
     @property
     def rest_interval_s(self) -> float:
-        """Between heartbeats at rest; one may be half as late again. Of three voters, a leader that stands still is
-        replaced as soon as otherwise: its last heartbeat is older by what the first follower waits longer."""
+        """The heartbeat interval while the group is idle. A heartbeat may be half an interval late.
+
+        With three voters, a stalled leader is replaced as quickly as in a busy group. The first follower's timeout is
+        longer, but the last heartbeat is older by the same amount.
+        """
         return self.rest_timeout_min_s / 1.5
 
     def __post_init__(self) -> None:

@@ -1,4 +1,4 @@
-"""Snapshots of a running member: made, sent, received and installed by a thread, the log compacted behind them."""
+"""Creates, sends, receives and installs a running member's snapshots, and compacts its log."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from raft.storage_api import Journal, SnapshotMeta, SnapshotReceiver, SnapshotSt
 from raft.workers import WorkerThread
 
 _RECEIVE_JOBS_MAX = 64
-"""Pieces of an incoming snapshot waiting for the disk; more are dropped, and sent again."""
+"""The limit on incoming chunks that wait for the disk. Further chunks are dropped, and the leader resends them."""
 _POLL_INTERVAL_S = 0.005
 log = logging.getLogger("raft")
 
 
 class SnapshotManager:
-    """Does what the core asks about snapshots, and makes one when the log has grown."""
+    """Performs the core's snapshot effects in a worker thread, and takes a snapshot when the log has grown."""
 
     def __init__(
         self,
@@ -41,8 +41,11 @@ class SnapshotManager:
         installed: Callable[[int], None],
         pump: Callable[[], None],
     ) -> None:
-        """`installed(index)` is called when the state is that of a snapshot, `pump` when the core was told something,
-        `fail` when this member can be trusted no more."""
+        """Create the manager with the driver's callbacks.
+
+        `installed(index)` is called after a snapshot has replaced the state, `pump` after the core has received an
+        event, and `fail` on a fatal error.
+        """
         self._core = core
         self._journal = journal
         self._store = store
@@ -58,15 +61,16 @@ class SnapshotManager:
         self._pump = pump
         self._loop = asyncio.get_running_loop()
         self.installing = False
-        """A snapshot takes the state's place: nothing may be applied."""
+        """Whether a snapshot is replacing the state. No entries may be applied in the meantime."""
         self.background: asyncio.Task[None] | None = None
-        """Makes a snapshot that was due."""
+        """The task that is creating an automatic snapshot, if any."""
         self._lock = asyncio.Lock()
         self._not_before = 0.0
         self._send_at = 0.0
         self._receiver: SnapshotReceiver | None = None
         self._receive_jobs = 0
-        # What was applied before this start and is in no snapshot yet; the rest of the log is counted as it is applied.
+        # Count the entries applied before this start that no snapshot covers. Later ones are counted as they are
+        # applied.
         applied = core.applied_index
         since = max(core.snapshot.index if core.snapshot else 0, core.log.base_index)
         self._log_entries = max(applied - since, 0)
@@ -85,11 +89,11 @@ class SnapshotManager:
             return index
 
     async def _create(self) -> int:
-        """One at a time: the caller holds the lock."""
+        """Write a snapshot if the state has advanced, and return the newest index. The caller holds the lock."""
         core = self._core
         newest = core.snapshot.index if core.snapshot else 0
         if self.installing:
-            return newest  # the leader's newer one is taking the state's place right now
+            return newest  # a newer snapshot from the leader is being installed
         index, chunks = self._machine.begin_snapshot()
         self._log_bytes = self._log_entries = 0
         if index <= newest:
@@ -105,7 +109,7 @@ class SnapshotManager:
                 lambda: self._store.write(index, term, config, chunks)
             )
         except asyncio.CancelledError:
-            # The thread goes on, and may push the snapshot that the core would send out of the store.
+            # The thread keeps running, and may evict the snapshot that the core would send to peers.
             self._worker.submit(self._store.latest, notify_core)
             raise
         self._counters.snapshots_made += 1
@@ -116,7 +120,7 @@ class SnapshotManager:
         return index
 
     async def _compact(self) -> None:
-        """Drop the log up to the oldest kept snapshot, as far as the state machine's store has it."""
+        """Compact the log up to the oldest retained snapshot, but not past the state machine's durable index."""
         retained = self._store.retained()
         if not retained:
             return
@@ -132,19 +136,22 @@ class SnapshotManager:
         await self._journal_worker.run(lambda: self._journal.compact(index))
 
     async def scrub(self, make_durable: Callable[[], Awaitable[None]], wait_s: float) -> None:
-        """See `Raft.scrub`. Each step leaves what a start can go on from: snapshot, older snapshots, log."""
+        """Implement `Raft.scrub`: take a snapshot, delete older snapshots, then compact the log.
+
+        The node can restart safely after each step.
+        """
         core, journal = self._core, self._journal
-        await self._wait_log_applied(wait_s)  # without a leader, each try would leave another segment
+        await self._wait_log_applied(wait_s)  # otherwise each attempt without a leader would add a segment
         segment = journal.roll()
         index = await self._wait_log_applied(wait_s)
         if index == 0:
-            return  # it waits to be added, and has never had anything
+            return  # the node is waiting to be added, and has no data
         await make_durable()
         async with self._lock:
             self._raise_if_stopped()
             newest = await self._create()
             if min(newest, self._machine.durable_index()) >= index:
-                # For a member that is a moment behind, the entries are far less than a snapshot.
+                # Wait for slightly lagging members, because the entries are much cheaper to send than a snapshot.
                 await self._wait(
                     lambda: all(progress.match >= index for progress in core.progress.values()),
                     self._settings.election_timeout_max_s,
@@ -158,7 +165,7 @@ class SnapshotManager:
         raise Unavailable("the old log was not dropped: the leader's snapshot is taking its place; try again")
 
     async def _wait_log_applied(self, wait_s: float) -> int:
-        """Until what the log has now is applied, or cut off by a new leader. Returns the last index of it."""
+        """Wait until all current entries are applied or truncated by a new leader, and return the last index."""
         core = self._core
         last = max(core.log.last_index, self._journal.last_index)
         if not await self._wait(
@@ -171,7 +178,7 @@ class SnapshotManager:
         return min(last, core.applied_index)
 
     async def _wait(self, is_reached: Callable[[], bool], wait_s: float) -> bool:
-        """Whether it came about in time. Raises Stopped."""
+        """Poll `is_reached` for up to `wait_s`, and return its final result. Raises `Stopped`."""
         deadline = self._loop.time() + wait_s
         while self._is_running() and not is_reached() and self._loop.time() < deadline:  # noqa: ASYNC110 - an event would cost every apply
             await asyncio.sleep(_POLL_INTERVAL_S)
@@ -179,14 +186,17 @@ class SnapshotManager:
         return is_reached()
 
     def _drop_before(self, index: int) -> None:
-        """(thread) A newer one on its way in stays: it has nothing that the state had forgotten by `index`."""
+        """Delete the snapshots older than `index`. Runs in a worker thread.
+
+        A newer incoming snapshot is retained, because it contains nothing that was deleted from the state by `index`.
+        """
         if self._receiver is not None and self._receiver.meta.index <= index:
             self._receiver.abort()
             self._receiver = None
         self._store.drop_before(index, self._receiver.meta if self._receiver else None)
 
     def applied(self, entries: int, log_bytes: int) -> None:
-        """So much of the log was applied: another snapshot may be due."""
+        """Count newly applied entries, and start a background snapshot if a threshold is reached."""
         self._log_entries += entries
         self._log_bytes += log_bytes
         settings = self._settings
@@ -216,7 +226,7 @@ class SnapshotManager:
             self.background = None
 
     def read(self, effect: ReadSnapshot) -> None:
-        """Read a piece when the bandwidth for snapshots allows."""
+        """Read a chunk for a peer as soon as the snapshot bandwidth limit allows."""
         now = self._loop.time()
         self._send_at = max(self._send_at, now) + effect.bytes_max / (self._settings.snapshot_bytes_per_s_max)
 
@@ -242,7 +252,7 @@ class SnapshotManager:
         self._loop.call_at(self._send_at, read)
 
     def receive(self, effect: ReceiveSnapshot) -> None:
-        """Write a piece of the leader's snapshot."""
+        """Write a chunk of the leader's snapshot."""
         if self._receive_jobs >= _RECEIVE_JOBS_MAX:
             return
         self._receive_jobs += 1
@@ -263,19 +273,19 @@ class SnapshotManager:
         self._worker.submit(lambda: self._write_received(effect), done)
 
     def _write_received(self, effect: ReceiveSnapshot) -> int:
-        """(thread) Returns how much of the file is held."""
+        """Write a received chunk, and return the number of bytes stored so far. Runs in a worker thread."""
         receiver = self._receiver
         if receiver is None or receiver.meta != effect.meta:
             latest = self._store.latest()
             if latest is not None and latest.digest == effect.meta.digest:
-                return effect.meta.size  # a late piece of a file that is complete
+                return effect.meta.size  # a late chunk of a file that is already complete
             if receiver is not None:
                 receiver.abort()
             receiver = self._receiver = self._store.receive(effect.meta)
         return receiver.write(effect.offset, effect.data) if effect.data else receiver.offset
 
     def install(self, effect: InstallSnapshot) -> None:
-        """Put a snapshot that has come in the place of the state."""
+        """Replace the state with a fully received snapshot."""
         meta = effect.meta
         self.installing = True
 

@@ -1,21 +1,20 @@
-"""Complete states of the state machine on disk: written, checked, received from a leader, and read back.
+"""Snapshot files: writing, verifying, receiving from a leader, and reading.
 
-`FileSnapshotStore` fills `storage_api.SnapshotStore`. Names in its directory:
+`FileSnapshotStore` implements `storage_api.SnapshotStore`. Its directory contains:
 
-    <index>-<term>.snap       complete; the newest K are kept
-    writing-<index>.tmp       being written; removed at the next open
-    receiving-<digest>.part   being received; survives a restart, so that the transfer goes on where it stopped
-    <index>-<term>.damaged    failed its check at open; the newest is kept for people to look at
+    <index>-<term>.snap       complete; the newest `retained_max` are retained
+    writing-<index>.tmp       being written; deleted at the next open
+    receiving-<digest>.part   being received; survives a restart, so that the transfer can resume
+    <index>-<term>.damaged    failed verification at open; the newest is retained for inspection
 
-The stored file, all numbers little-endian; it is also what travels between nodes, byte for byte:
+Files are sent between nodes unchanged. In their format, all numbers are little-endian:
 
     head    magic, format version, index, term, config length, config (msgpack); CRC-32 of all that
-    chunk   length, number (from 0), CRC-32 of length, number and bytes; the bytes
-    footer  0xFFFFFFFF, number of chunks, sum of their bytes, blake2b-16 of everything before; CRC-32 of the footer
+    chunk   length, number (from 0), CRC-32 of length, number and data; the data
+    footer  0xFFFFFFFF, chunk count, total data size, blake2b-16 of everything before; CRC-32 of the footer
 
-Rules of this file: a `.snap` name appears by a rename of a file that is whole and on the disk, so nothing is ever
-visible half-written, whenever the process or the machine stops. Bytes go to the disk every few MiB, so that the
-journal's next sync does not wait for a whole snapshot.
+A file is renamed to `.snap` only when it is complete and synced, so a crash never exposes a partial snapshot. Data is
+synced every few MiB, so that the journal's next sync does not have to wait for a whole snapshot.
 """
 
 from __future__ import annotations
@@ -37,8 +36,8 @@ from raft.storage_api import Config, SnapshotMeta
 
 log = logging.getLogger(__name__)
 
-RETAINED_MAX = 3  # the newest, and two to fall back on should it be damaged
-CHUNK_BYTES_MAX = 64 << 20  # one chunk is held in memory, here and by the receiver's state machine
+RETAINED_MAX = 3  # the newest, plus two fallbacks in case it is corrupt
+CHUNK_BYTES_MAX = 64 << 20  # a whole chunk is loaded into memory, here and on the receiver
 _SYNC_EVERY_BYTES = 8 << 20
 _DIGEST_BYTES = 16
 _CONFIG_BYTES_MAX = 1 << 20
@@ -57,15 +56,15 @@ _NAME = re.compile(r"(\d{20})-(\d{20})\.snap")
 
 
 class FileSnapshotStore:
-    """`storage_api.SnapshotStore` on a directory. Use `open`.
+    """A `storage_api.SnapshotStore` in a directory. Create it with `open`.
 
-    Owns every file in its directory. Methods that the driver calls from a thread are called one at a time.
+    It owns every file in the directory. Methods that run in a worker thread must be called one at a time.
     """
 
     def __init__(
         self, directory: str | Path, files: Files | None = None, retained_max: int = RETAINED_MAX
     ) -> None:
-        """Prepare an object without touching the disk; `open` calls this and then looks around."""
+        """Initialize the object without disk access. `open` calls this and then scans the directory."""
         if retained_max < 1:
             raise ValueError("at least one snapshot must be kept")
         self._directory = str(directory)
@@ -77,10 +76,10 @@ class FileSnapshotStore:
     def open(
         cls, directory: str | Path, *, files: Files | None = None, retained_max: int = RETAINED_MAX
     ) -> FileSnapshotStore:
-        """Check every snapshot in `directory`, which is made if missing. Blocks: reads all of their bytes.
+        """Open or create `directory`, and verify every snapshot in it. Blocks while it reads them all.
 
-        One that is damaged or cannot be read is set aside with a warning in the log, and the one before it counts.
-        Raises StorageFailed if the directory itself cannot be used.
+        A corrupt or unreadable snapshot is quarantined with a warning, and the previous one is used. Raises
+        `StorageFailed` if the directory itself is unusable.
         """
         store = cls(directory, files, retained_max)
         try:
@@ -90,20 +89,20 @@ class FileSnapshotStore:
         return store
 
     def latest(self) -> SnapshotMeta | None:
-        """The newest whose checksums were right at open or when written."""
+        """Return the newest snapshot that was valid when it was written or the store was opened."""
         return self._retained[-1] if self._retained else None
 
     def retained(self) -> list[SnapshotMeta]:
-        """All kept ones, oldest first."""
+        """Return all retained snapshots, oldest first."""
         return list(self._retained)
 
     # Writing
 
     def write(self, index: int, term: int, config: Config, chunks: Iterable[bytes]) -> SnapshotMeta:
-        """*(thread)* Store one; durable when it returns, and those over K are gone. Chunk boundaries are kept.
+        """Store a snapshot durably, and delete those beyond the retention limit. Runs in a worker thread.
 
-        Raises StorageFull, StorageFailed, ValueError for a chunk of more than CHUNK_BYTES_MAX, and whatever
-        `chunks` raises; then nothing is visible and nothing else has changed.
+        Chunk boundaries are preserved. Raises `StorageFull`, `StorageFailed`, `ValueError` for a chunk larger than
+        `CHUNK_BYTES_MAX`, or any error from `chunks`. The store is unchanged after an error.
         """
         temporary = self._path(f"writing-{index}.tmp")
         try:
@@ -122,10 +121,10 @@ class FileSnapshotStore:
         return meta
 
     def receive(self, meta: SnapshotMeta) -> FileSnapshotReceiver:
-        """*(thread)* Start receiving the file that `meta` names, or go on with what is held of it.
+        """Start or resume receiving the snapshot `meta`. Runs in a worker thread.
 
-        What is held is checked chunk by chunk; it counts up to the first that is not sound. Partial files of other
-        snapshots are removed. Raises StorageFull, StorageFailed.
+        An existing partial file is verified, and reused up to its first invalid chunk. Partial files of other snapshots
+        are deleted. Raises `StorageFull` or `StorageFailed`.
         """
         path = self._path(_partial_name(meta))
         try:
@@ -137,8 +136,10 @@ class FileSnapshotStore:
             raise _storage_error(f"the snapshot at index {meta.index} cannot be received", error) from error
 
     def drop_before(self, index: int, receiving: SnapshotMeta | None) -> None:
-        """*(thread)* Remove, durably, the snapshots older than the kept one of `index`, damaged ones, and partial
-        files but that of `receiving`. Raises StorageFailed."""
+        """Durably delete the snapshots older than the retained one at `index`. Runs in a worker thread.
+
+        Corrupt and partial files are deleted too, except that of `receiving`. Raises `StorageFailed`.
+        """
         retained = tuple(meta for meta in self._retained if meta.index >= index)
         assert retained, "the log begins behind a snapshot"
         self._retained = retained
@@ -152,7 +153,7 @@ class FileSnapshotStore:
             raise _storage_error(f"the snapshots before index {index} were not removed", error) from error
 
     def _publish(self, path: str, meta: SnapshotMeta) -> None:
-        """Give a whole, synced file its name, and drop what is over K."""
+        """Give a complete, synced file its final name, and delete snapshots beyond the retention limit."""
         self._files.rename(path, self._path(_name(meta)))
         self._files.sync_directory(self._directory)
         others = [stored for stored in self._retained if _name(stored) != _name(meta)]
@@ -167,7 +168,7 @@ class FileSnapshotStore:
             if self._files.exists(path):
                 self._files.unlink(path)
         except OSError as error:
-            # The error that led here is what the caller hears; the file goes at the next open.
+            # Do not mask the original error. The file is deleted at the next open.
             log.warning(
                 "a temporary snapshot file could not be removed",
                 extra={"event": "raft.snapshot_discard_failed", "path": path, "error": str(error)},
@@ -176,10 +177,10 @@ class FileSnapshotStore:
     # Reading
 
     def chunks(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """*(thread)* The chunks as they were written, each verified before it is given out.
+        """Yield the chunks as they were written, verifying each one first. Runs in a worker thread.
 
-        Raises SnapshotDamaged for a checksum that does not match and for a snapshot that is no longer kept: what
-        was given out before must then be thrown away.
+        Raises `SnapshotDamaged` on a checksum mismatch, or if the snapshot is no longer retained. The caller must then
+        discard the chunks that it has received.
         """
         descriptor = self._open_retained(meta)
         try:
@@ -195,9 +196,10 @@ class FileSnapshotStore:
             self._files.close(descriptor)
 
     def read(self, meta: SnapshotMeta, offset: int, bytes_max: int) -> bytes:
-        """*(thread)* Raw bytes of the stored file, for sending; b"" at the end.
+        """Return raw file bytes to send to a peer, or empty bytes at the end. Runs in a worker thread.
 
-        Raises SnapshotDamaged when it is no longer kept or cannot be read. Checksums are the receiver's affair.
+        The receiver verifies the checksums. Raises `SnapshotDamaged` if the snapshot is unreadable or no longer
+        retained.
         """
         descriptor = self._open_retained(meta)
         try:
@@ -223,7 +225,7 @@ class FileSnapshotStore:
 
     def _scan_directory(self) -> None:
         self._files.make_directory(self._directory)
-        # A process that was killed between a rename and this call left names that are seen but not durable.
+        # A process killed between a rename and its sync leaves file names that are visible but not durable.
         self._files.sync_directory(self._directory)
         names = self._files.list_directory(self._directory)
         for name in names:
@@ -265,10 +267,10 @@ class FileSnapshotStore:
 
 
 class FileSnapshotReceiver:
-    """`storage_api.SnapshotReceiver`: made by `FileSnapshotStore.receive`."""
+    """The `storage_api.SnapshotReceiver` that `FileSnapshotStore.receive` returns."""
 
     def __init__(self, store: FileSnapshotStore, meta: SnapshotMeta, path: str) -> None:
-        """Open or make the partial file at `path`. May raise OSError."""
+        """Open or create the partial file at `path`. May raise `OSError`."""
         self._store = store
         self._files = store._files
         self._meta = meta
@@ -285,19 +287,19 @@ class FileSnapshotReceiver:
 
     @property
     def meta(self) -> SnapshotMeta:
-        """What is being received."""
+        """The snapshot that is being received."""
         return self._meta
 
     @property
     def offset(self) -> int:
-        """Bytes already held; the next write must start here."""
+        """The number of bytes stored so far. The next write must start here."""
         return self._offset
 
     def write(self, offset: int, data: bytes) -> int:
-        """*(thread)* Add bytes at `offset` and return the new offset; a wrong offset changes nothing.
+        """Write `data` at `offset`, and return the new offset. Runs in a worker thread.
 
-        Raises SnapshotDamaged for more bytes than the snapshot has (the partial file is then removed), StorageFull
-        and StorageFailed (it stays).
+        A write at the wrong offset is ignored. Data beyond the snapshot's size deletes the partial file and raises
+        `SnapshotDamaged`. `StorageFull` and `StorageFailed` leave the file in place.
         """
         if offset != self._offset:
             return self._offset
@@ -317,9 +319,10 @@ class FileSnapshotReceiver:
         return self._offset
 
     def finish(self) -> SnapshotMeta:
-        """*(thread)* Check everything, make it durable and visible: afterwards it is among `SnapshotStore.kept()`.
+        """Verify and sync the file, and add it to the store. Runs in a worker thread.
 
-        Raises SnapshotDamaged after removing the partial file; StorageFull and StorageFailed leave it.
+        An invalid file is deleted, and raises `SnapshotDamaged`. `StorageFull` and `StorageFailed` leave the file in
+        place.
         """
         meta = self._meta
         try:
@@ -340,7 +343,7 @@ class FileSnapshotReceiver:
         return meta
 
     def abort(self) -> None:
-        """*(thread)* Close; the partial file stays for a later resume."""
+        """Close the partial file, and leave it on disk so that the transfer can resume. Runs in a worker thread."""
         if self._descriptor >= 0:
             self._files.close(self._descriptor)
             self._descriptor = -1
@@ -356,7 +359,7 @@ class FileSnapshotReceiver:
         return SnapshotDamaged(f"the snapshot at index {self._meta.index} was received damaged: {reason}")
 
     def _truncate_to_valid_prefix(self) -> int:
-        """How much of the partial file can be built on: it is cut there."""
+        """Truncate the partial file after its last valid chunk, and return the new size."""
         size = self._files.size(self._descriptor)
         reader = _Reader(self._files, self._descriptor, self._path)
         valid_bytes = 0
@@ -367,7 +370,7 @@ class FileSnapshotReceiver:
                 valid_bytes = reader.offset
             valid_bytes = reader.offset
         except SnapshotDamaged:
-            # The usual case: it ends somewhere within a chunk.
+            # This is expected: a partial file usually ends in the middle of a chunk.
             pass
         valid_bytes = min(valid_bytes, self._meta.size)
         if valid_bytes < size:
@@ -388,7 +391,7 @@ class _Writer:
         self._digest = hashlib.blake2b(digest_size=_DIGEST_BYTES)
 
     def write(self, index: int, term: int, config: Config, chunks: Iterable[bytes]) -> SnapshotMeta:
-        """The whole file, synced."""
+        """Write and sync the whole file, and return its metadata."""
         self._put([_encode_head(index, term, config)])
         count = total = 0
         for chunk in chunks:
@@ -422,7 +425,7 @@ class _Writer:
 
 
 class _Reader:
-    """Reads one snapshot file front to back and believes nothing. `offset` is behind what was found sound."""
+    """Reads and verifies a snapshot file sequentially. `offset` is the end of the verified part."""
 
     def __init__(self, files: Files, descriptor: int, path: str) -> None:
         self._files = files
@@ -432,7 +435,7 @@ class _Reader:
         self.digest = hashlib.blake2b(digest_size=_DIGEST_BYTES)
 
     def head(self) -> tuple[int, int, Config]:
-        """(index, term, config)"""
+        """Read the header, and return (index, term, config)."""
         fixed = self._read(_HEAD.size, 0)
         magic, version, index, term, config_bytes = _HEAD.unpack(fixed)
         if magic != _MAGIC:
@@ -453,7 +456,7 @@ class _Reader:
         return index, term, config
 
     def chunks(self) -> Iterator[bytes]:
-        """Every chunk, verified; ends behind a sound footer."""
+        """Yield each verified chunk, then verify the footer."""
         count = total = 0
         while True:
             head = self._read(_CHUNK_HEAD_BYTES, self.offset)
@@ -494,12 +497,12 @@ class _Reader:
         self.offset += len(data)
 
     def damaged(self, reason: str) -> SnapshotDamaged:
-        """The error for this file."""
+        """Return a corruption error for this file at the current offset."""
         return SnapshotDamaged(f"the snapshot {self._path} is damaged behind byte {self.offset}: {reason}")
 
 
 def _check_file(files: Files, descriptor: int, path: str) -> SnapshotMeta:
-    """What a file holds, if all of it is sound. Raises SnapshotDamaged, OSError."""
+    """Verify a whole snapshot file, and return its metadata. Raises `SnapshotDamaged` or `OSError`."""
     reader = _Reader(files, descriptor, path)
     index, term, config = reader.head()
     for _ in reader.chunks():

@@ -1,12 +1,12 @@
-"""What the core and the driver ask of storage: the shapes `journal.py` and `snapshots.py` fill.
+"""The storage interfaces that the core and the driver use.
 
-Rules of this file: types and Protocols only, no I/O. A simulated disk in the tests fills the same shapes.
+This module contains only types and protocols. `journal.py` and `snapshots.py` implement them, as does the simulated
+disk in the tests.
 
-**Who calls what, and on which thread.** Everything is called on the event-loop thread, except what is marked
-*(thread)*: those methods block on the disk and run in a worker thread, one at a time per object, while the
-loop may go on calling `append`, `set_term_vote` and the readers.
+Methods run on the event loop unless they say that they run in a worker thread. Those block on the disk and run one at a
+time per object, while the loop may continue to call `append`, `set_term_vote` and the read methods.
 
-**Durable** means: found again after power loss. Only `sync()` makes anything durable.
+Data is *durable* if it survives a power loss. Journal writes become durable only through `sync()`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import NewType, Protocol
 import msgspec
 
 NodeId = NewType("NodeId", str)
-"""A member for all time: random, made once per data directory, never an address, never reused."""
+"""A member's permanent id. It is random, created once per data directory, never an address, and never reused."""
 
 KIND_COMMANDS = 0
 """Payload: msgpack list of byte strings, one per command."""
@@ -28,7 +28,7 @@ KIND_CONFIG = 2
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One entry of the replicated log; also its form on the wire. Indexes start at 1."""
+    """One entry of the replicated log, in memory and on the wire. Indexes start at 1."""
 
     index: int
     term: int
@@ -47,7 +47,7 @@ class Config(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
-    """Names one complete snapshot file. Two files with the same digest have the same bytes."""
+    """Identifies a complete snapshot file. Files with the same digest have the same contents."""
 
     index: int
     """Last log index whose effects are in the snapshot."""
@@ -56,17 +56,19 @@ class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
     config: Config
     """The newest membership at or below `index`."""
     size: int
-    """Bytes of the stored file: what `SnapshotStore.read` can return in total."""
+    """The size of the stored file in bytes, as served by `SnapshotStore.read`."""
     digest: bytes
     """Checksum of the whole stored file (16 bytes, blake2b)."""
 
 
 class Journal(Protocol):
-    """The log of one node on its disk: entries, and term and vote in the same files.
+    """One node's on-disk log. The entries, the term and the vote share the same files.
 
-    Invariants: entries `first_index..last_index` are contiguous; `base_index == first_index - 1`; an empty
-    journal has `last_index == base_index`. `term` never falls. What open() returns has survived: a torn
-    tail (an unfinished last write) was cut, damage before the tail raised `JournalDamaged`.
+    Invariants: the entries `base_index + 1..last_index` are contiguous, an empty journal has
+    `last_index == base_index`, and `term` never decreases.
+
+    Opening a journal truncates a torn tail (an incomplete final write), and raises `JournalDamaged` for any earlier
+    corruption.
     """
 
     @property
@@ -76,18 +78,17 @@ class Journal(Protocol):
 
     @property
     def voted_for(self) -> str:
-        """Whom this node voted for in `term`; "" for nobody."""
+        """The candidate that this node voted for in `term`, or an empty string."""
         ...
 
     @property
     def base_index(self) -> int:
-        """Index just below the oldest entry held (0 for a log from the start)."""
+        """The index just before the oldest stored entry, or 0 if the log was never compacted."""
         ...
 
     @property
     def base_term(self) -> int:
-        """Term of the entry that was at `base_index` (0 when that is 0). Kept durably with the oldest
-        segment."""
+        """The term of the entry at `base_index`, or 0 for index 0. It is stored with the oldest segment."""
         ...
 
     @property
@@ -99,71 +100,75 @@ class Journal(Protocol):
         ...
 
     def term_runs(self) -> list[tuple[int, int]]:
-        """[(first index of the run, term)], ascending, covering base_index+1..last_index. Called once after
-        open."""
+        """Return (first index, term) for each run of equal terms in base_index+1..last_index, in order.
+
+        Called once, after opening.
+        """
         ...
 
     def config_entries(self) -> list[Entry]:
-        """All held entries of KIND_CONFIG, ascending. Called once after open."""
+        """Return all stored `KIND_CONFIG` entries, in order. Called once, after opening."""
         ...
 
     def entries(self, lo: int, hi: int, bytes_max: int) -> list[Entry]:
-        """Entries lo..hi (both included), as many as fit into `bytes_max` of payload, at least one.
+        """Return the entries `lo` to `hi` inclusive, up to `bytes_max` of payload but at least one.
 
-        Requires base_index < lo <= hi <= last_index. The caller keeps unsynced entries itself and asks only
-        for entries covered by an earlier finished `sync`. Reads from disk (page cache) and checks checksums:
-        raises `JournalDamaged`.
+        Requires base_index < lo <= hi <= last_index. The caller caches unsynced entries, and requests only those
+        covered by a completed `sync`. Entries are read from disk or the page cache, and a checksum mismatch raises
+        `JournalDamaged`.
         """
         ...
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Add contiguous entries. `entries[0].index` is at most last_index + 1; if it is at most
-        last_index, the old suffix from there on is overwritten (never at or below base_index). Buffered: no
-        disk wait."""
+        """Buffer contiguous entries, without waiting for the disk.
+
+        Requires base_index < `entries[0].index` <= last_index + 1. Any existing entries from that index on are
+        replaced.
+        """
         ...
 
     def set_term_vote(self, term: int, voted_for: str) -> None:
-        """Record term and vote, ordered after earlier appends. Buffered; durable with the next `sync`."""
+        """Buffer the term and vote after any earlier appends. The next `sync` makes them durable."""
         ...
 
     def sync(self) -> None:
-        """*(thread)* Make everything durable that was appended or set before the call.
+        """Make all earlier writes durable. Runs in a worker thread.
 
-        Raises `StorageFailed` on any I/O error; the journal then refuses everything that follows.
-        Writes made by the loop during the call belong to the next one.
+        Concurrent writes are left for the next call. Any I/O error raises `StorageFailed`, after which the journal
+        rejects all operations.
         """
         ...
 
     def has_space(self, size: int, *, use_reserve: bool = False) -> bool:
-        """Whether `size` more payload bytes certainly fit on the disk (preallocated, or allocatable now).
+        """Return whether space for `size` more payload bytes is preallocated or can be allocated now.
 
-        A part of the preallocated space is a reserve for no-ops, membership and votes: it counts only with
-        `use_reserve`. False means ENOSPC was met; asking again later tries again (at most once in 0.5 s),
-        so space that came back is noticed. Never blocks for long: preallocation of the next segment happens
-        in `sync`.
+        Some preallocated space is reserved for no-ops, membership changes and votes, and counts only with
+        `use_reserve`. False means ENOSPC. Later calls retry at most every 0.5 s, so freed space is noticed. The call
+        never blocks for long, because `sync` preallocates the next segment.
         """
         ...
 
     def reset(self, index: int, term: int) -> None:
-        """Drop every entry: afterwards base_index == last_index == index, base_term == term.
+        """Drop all entries, so that base_index == last_index == index and base_term == term.
 
-        Used when a snapshot replaces a log that does not contain its last entry. Buffered like an append:
-        until the next `sync` a crash may bring back the old log as a whole, never a mixture.
-        Term and vote are kept.
+        This is used when a snapshot replaces a log that lacks the snapshot's last entry. The current term and vote are
+        unchanged. The reset is buffered: a crash before the next `sync` may bring back the whole old log, but never a
+        mixture.
         """
         ...
 
     def roll(self) -> int:
-        """Go on in a new segment, so that `compact` can drop all that was written so far. Returns its number.
-        Buffered like an append. Raises `StorageFull`."""
+        """Start a new segment, so that `compact` can delete all earlier writes. Return its number.
+
+        The change is buffered like an append. Raises `StorageFull`.
+        """
         ...
 
     def compact(self, index: int) -> None:
-        """*(thread)* Entries up to and including `index` are not needed: drop whole segments that hold
-        nothing newer.
+        """Delete the segments that contain no entry after `index`. Runs in a worker thread.
 
-        `base_index` moves up to the last entry of the last dropped segment, at most `index`. Never tears:
-        files are removed oldest first, after the new base is durable.
+        `base_index` advances to the last deleted entry, which is at most `index`. This is crash-safe: files are deleted
+        oldest first, after the new base is durable.
         """
         ...
 
@@ -173,68 +178,73 @@ class Journal(Protocol):
 
 
 class SnapshotReceiver(Protocol):
-    """One snapshot on its way in, in a partial file that survives restarts."""
+    """Writes an incoming snapshot to a partial file that survives restarts."""
 
     @property
     def meta(self) -> SnapshotMeta: ...
 
     @property
     def offset(self) -> int:
-        """Bytes already held; the next write must start here."""
+        """The number of bytes stored so far. The next write must start here."""
         ...
 
     def write(self, offset: int, data: bytes) -> int:
-        """*(thread)* Add bytes at `offset`; returns the new offset. A wrong offset changes nothing and
-        returns the present one."""
+        """Write `data` at `offset`, and return the new offset. Runs in a worker thread.
+
+        A write at the wrong offset is ignored, and returns the current offset.
+        """
         ...
 
     def finish(self) -> SnapshotMeta:
-        """*(thread)* Verify size, digest and every chunk, sync, rename: afterwards it is
-        `SnapshotStore.latest()`.
+        """Verify, sync and rename the file, making it `SnapshotStore.latest()`. Runs in a worker thread.
 
-        Raises `SnapshotDamaged` after removing the partial file; receiving then starts from offset 0.
+        If the size, the digest or any chunk is wrong, the file is deleted and `SnapshotDamaged` is raised. The transfer
+        then restarts at offset 0.
         """
         ...
 
     def abort(self) -> None:
-        """*(thread)* Close; the partial file stays for a later resume."""
+        """Close the partial file, and leave it on disk so that the transfer can resume. Runs in a worker thread."""
         ...
 
 
 class SnapshotStore(Protocol):
-    """Complete snapshots of one node, the newest K=3, each checked when the store was opened."""
+    """Stores a node's three newest snapshots, and verifies them when it is opened."""
 
     def latest(self) -> SnapshotMeta | None:
-        """The newest whose checksums were right at open or when written."""
+        """Return the newest snapshot that was valid when it was written or the store was opened."""
         ...
 
     def retained(self) -> list[SnapshotMeta]:
-        """All kept ones, oldest first. Compaction of the journal may not pass the oldest."""
+        """Return all retained snapshots, oldest first. The journal must not be compacted past the oldest."""
         ...
 
     def write(self, index: int, term: int, config: Config, chunks: Iterable[bytes]) -> SnapshotMeta:
-        """*(thread)* Store one: temporary file, chunks framed with CRC, sync, rename, directory sync; then
-        drops those over K.
+        """Store a snapshot durably, and delete those beyond the retention limit. Runs in a worker thread.
 
-        Chunk boundaries are preserved. Durable when it returns. An error leaves no visible file.
+        The chunks are written with checksums to a temporary file, which is then synced and durably renamed. Chunk
+        boundaries are preserved. An error leaves no visible file.
         """
         ...
 
     def drop_before(self, index: int, receiving: SnapshotMeta | None) -> None:
-        """*(thread)* Remove, durably, the snapshots older than the kept one of `index`, damaged ones, and partial
-        files but that of `receiving`. Raises StorageFailed."""
+        """Durably delete the snapshots older than the retained one at `index`. Runs in a worker thread.
+
+        Corrupt and partial files are deleted too, except that of `receiving`. Raises `StorageFailed`.
+        """
         ...
 
     def chunks(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """*(thread)* The chunks as they were written, each verified. Raises `SnapshotDamaged`."""
+        """Yield the verified chunks as they were written. Runs in a worker thread. Raises `SnapshotDamaged`."""
         ...
 
     def read(self, meta: SnapshotMeta, offset: int, bytes_max: int) -> bytes:
-        """*(thread)* Raw bytes of the stored file, for sending. b"" at the end. Raises `SnapshotDamaged`
-        when it is gone."""
+        """Return raw file bytes to send to a peer, or empty bytes at the end. Runs in a worker thread.
+
+        Raises `SnapshotDamaged` if the file no longer exists.
+        """
         ...
 
     def receive(self, meta: SnapshotMeta) -> SnapshotReceiver:
-        """*(thread)* Start receiving the file `meta` names, or go on with its partial file. Partials of
-        others are removed."""
+        """Start or resume receiving the snapshot `meta`, and delete other partial files. Runs in a worker thread."""
         ...

@@ -1,8 +1,7 @@
-"""How frames travel: the Protocol that the driver needs, a network in memory, and one over plain TCP.
+"""The transport interface of the driver, with in-memory and TCP implementations.
 
-A product brings its own implementation (an authenticated mesh, say); the ones here serve tests, benchmarks
-and small programs. Raft needs little: frames may be lost, delayed, repeated or reordered, but not altered,
-and `sender` must be who really sent them.
+These implementations are for tests, benchmarks and small programs. A product provides its own, such as an authenticated
+mesh. Frames may be lost, delayed, duplicated or reordered. They must not be altered, and `sender` must be authentic.
 """
 
 from __future__ import annotations
@@ -22,27 +21,29 @@ OnLinkClosed = Callable[[str], None]
 
 
 class Transport(Protocol):
-    """Carries frames between members. All methods are called on the event loop; none but `close` and
-    `start` waits."""
+    """Carries frames between members. All methods run on the event loop, and only `start` and `close` wait."""
 
     async def start(self, node_id: str, on_frame: OnFrame, on_link_closed: OnLinkClosed) -> None:
-        """Begin. `on_frame(sender, frame)` for each frame, in order per link; `on_link_closed(peer)` when
-        the link to `peer` is lost, at once if its process died."""
+        """Start delivering frames.
+
+        `on_frame(sender, frame)` is called for each frame, in order per connection. `on_link_closed(peer)` is called
+        when a connection is lost, which is immediate if the peer's process died.
+        """
         ...
 
     def set_members(self, addresses: Mapping[str, str]) -> None:
-        """The other members by id; links to those no longer named may be closed."""
+        """Set the other members' addresses, by id. Connections to unlisted nodes may be closed."""
         ...
 
     def send(self, to: str, frame: bytes) -> None:
-        """Never blocks. Dropped when there is no link, or too much waits on it."""
+        """Send a frame without blocking. It is dropped if there is no connection or the send buffer is full."""
         ...
 
     async def close(self) -> None: ...
 
 
 class NoTransport:
-    """For a group of one."""
+    """A transport that does nothing, for single-member groups."""
 
     async def start(self, node_id: str, on_frame: OnFrame, on_link_closed: OnLinkClosed) -> None:
         pass
@@ -58,7 +59,7 @@ class NoTransport:
 
 
 class MemoryNetwork:
-    """Links between nodes of one process and one event loop. `cut` and `heal` act on ordered pairs."""
+    """Connects nodes that share one event loop. Each direction of a connection can be cut separately."""
 
     def __init__(self) -> None:
         self._handlers: dict[str, tuple[OnFrame, OnLinkClosed]] = {}
@@ -72,7 +73,7 @@ class MemoryNetwork:
         self._cut.add((sender, receiver))
 
     def isolate(self, node_id: str) -> None:
-        """Nothing reaches `node_id`, nothing leaves it."""
+        """Drop all frames to and from `node_id`."""
         for other in self._handlers:
             self.cut(node_id, other)
             self.cut(other, node_id)
@@ -119,7 +120,7 @@ class MemoryTransport:
 
 
 class _Hello(msgspec.Struct, array_like=True, frozen=True):
-    """First frame of each connection, both ways."""
+    """The handshake, which is the first frame on each connection."""
 
     version: int
     group: str
@@ -131,12 +132,13 @@ _hello_decoder = msgspec.msgpack.Decoder(_Hello)
 
 
 class TcpTransport:
-    """Frames with a length of four bytes over TCP, optionally TLS.
+    """Sends frames with a four-byte length prefix over TCP, optionally with TLS.
 
-    Each node connects to every member it knows and sends on that connection; to one that it does not know (a new
-    learner does not know its leader) on the one that came in. Without
-    `tls` (a context per side that verifies the other) whoever reaches the port may speak: for tests and
-    closed networks only.
+    Each node connects to every member that it knows, and sends on that connection. For an unknown peer, such as a new
+    learner's leader, it uses the incoming connection.
+
+    Without mutually verifying `server_tls` and `client_tls` contexts, anyone who can reach the port can send frames.
+    Use that only in tests and closed networks.
     """
 
     def __init__(
@@ -304,7 +306,7 @@ class _FrameProtocol(asyncio.Protocol):
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        connection = cast(asyncio.Transport, transport)  # uvloop's is none by inheritance
+        connection = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         self._connection = connection
         connection.set_write_buffer_limits(high=64 * 1024 * 1024)
         if self._outgoing:

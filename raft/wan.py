@@ -1,8 +1,10 @@
-"""What is other for members that stand far apart (`Core.round_trip_s`), and for one that would rather not lead
-(`Settings.is_reluctant`). All of it is about when to speak: no rule that keeps entries or reads safe is here.
+"""Timing adjustments for wide-area networks, and for members that prefer not to lead.
 
-Near each other, two seldom ask for votes within one round trip. At 200 ms they mostly do, and each split costs another
-election. So pre-votes, which bind nobody, settle who stands.
+They apply when `Core.round_trip_s` or `Settings.is_reluctant` is set. They affect only timing, never the safety of
+entries or reads.
+
+On a local network, two members rarely request votes within one round trip of each other. At 200 ms they usually do, and
+each split vote costs another election. The non-binding pre-votes are therefore used to settle on a single candidate.
 """
 
 from __future__ import annotations
@@ -17,28 +19,31 @@ if TYPE_CHECKING:
     from raft.core import Core
 
 _SNAPSHOT_WINDOWS: Final = 4
-"""With 4 MiB under way a snapshot is as quick as TCP's own window lets it be."""
+"""The snapshot window multiplier. With 4 MiB in flight, only TCP's own window limits the transfer."""
 _SNAPSHOT_RETRY_TRIPS: Final = 25
-"""A connection that has just begun, or loses packets, needs many round trips for a chunk."""
+"""Round trips to allow before a retry. A new or lossy connection needs many to deliver a chunk."""
 
 
 def extend_election_deadline(core: Core, now: float) -> None:
-    """It has asked for votes, or given one: no other election before the answer can be here."""
+    """Postpone the next election until the reply to a vote or vote request has had time to arrive."""
     if core.round_trip_s:
         earliest = now + (1.5 + core._rng.random()) * core.round_trip_s
         core._election_deadline = max(core._election_deadline, earliest)
 
 
 def yield_candidacy(core: Core, now: float, sender: str, message: PreVoteRequest) -> None:
-    """`sender` got a pre-vote: it may stand alone. Of two that ask each other the newer log goes on, then the smaller
-    id. Once for each sender until a leader is heard: one that hears no answers keeps nobody from standing."""
+    """Let `sender`, which was granted a pre-vote, campaign without competition from this node.
+
+    Of two pre-candidates, the one with the newer log continues, or the smaller id on a tie. This node yields to each
+    sender only once until it hears a leader, so a member that receives no replies cannot block elections.
+    """
     if core._yielded_to.get(sender) == _leaderless_period(core):
         return
     if core.role is Role.PRECANDIDATE:
         is_equal = (message.last_index, message.last_term) == (core.log.last_index, core.log.last_term)
         if is_equal and core.node_id < sender and not core._settings.is_reluctant:
             return
-        core._votes = set()  # without its own: see `elections.on_pre_vote_reply`
+        core._votes = set()  # drops our own vote too; see `elections.on_pre_vote_reply`
     core._yielded_to = {peer: at for peer, at in core._yielded_to.items() if peer in core.log.config.voters}
     core._yielded_to[sender] = _leaderless_period(core)
     if core._settings.is_reluctant:
@@ -48,13 +53,16 @@ def yield_candidacy(core: Core, now: float, sender: str, message: PreVoteRequest
 
 
 def _leaderless_period(core: Core) -> tuple[int, float]:
-    """Stays the same for as long as a term has no leader."""
+    """Return a key that stays the same for as long as the current term has no leader."""
     return core.term, core._leader_contact
 
 
 def campaign_sooner(core: Core, now: float, sender: str) -> None:
-    """`sender` looks for a leader, and lacks entries that this node has. A reluctant one waits until any other that has
-    them can have spoken, unless those that lack them are its majority already."""
+    """Bring the next election forward, because the pre-candidate `sender` lacks entries that we have.
+
+    A reluctant node first gives other up-to-date members time to campaign, unless it already forms a majority with the
+    lagging members.
+    """
     if core.role is not Role.FOLLOWER and not core._settings.is_reluctant:
         return
     wait_s = 0.0
@@ -74,14 +82,19 @@ def campaign_sooner(core: Core, now: float, sender: str) -> None:
 
 
 def quorum_timeout_s(core: Core) -> float:
-    """How long a leader waits for a word of its majority. Those that do not hear it elect another all the same."""
+    """Return how long a leader waits to hear from a majority before it steps down.
+
+    This does not delay failover: members that cannot hear the leader elect a new one regardless.
+    """
     local_s = core._settings.election_timeout_max_s
     return max(local_s, core._settings.far_majority_s) if core.round_trip_s else local_s
 
 
 def on_partial_frame(core: Core, now: float, sender: str) -> None:
-    """A long frame of `sender` is on its way, with its heartbeats behind it. If that is the leader it lives, and is
-    told that it is heard."""
+    """Treat a large frame that is still arriving from the leader as a heartbeat, and reply to it.
+
+    The leader's real heartbeats are queued after that frame.
+    """
     is_due = now - core._leader_contact >= core._settings.heartbeat_interval_s / 2
     if is_due and core.role is Role.FOLLOWER and core.leader_id == sender:
         core._hear_leader(now, sender)
@@ -89,11 +102,11 @@ def on_partial_frame(core: Core, now: float, sender: str) -> None:
 
 
 def snapshot_window_bytes(core: Core) -> int:
-    """Of one snapshot, under way at once."""
+    """Return the maximum number of in-flight bytes for one snapshot transfer."""
     window = core._settings.snapshot_window_chunks * core._settings.snapshot_chunk_bytes
     return window * _SNAPSHOT_WINDOWS if core.round_trip_s else window
 
 
 def snapshot_retry_s(core: Core) -> float:
-    """While chunks flow: to ask again means to send the whole window again."""
+    """Return the retry timeout for a snapshot transfer in progress. A retry resends the whole window."""
     return core._settings.snapshot_retry_s + _SNAPSHOT_RETRY_TRIPS * core.round_trip_s

@@ -1,4 +1,4 @@
-"""Threads for blocking disk work: one queue each, results handed back on the event loop."""
+"""Threads for blocking disk I/O. Each has its own queue, and delivers results on the event loop."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from typing import Any
 
 
 class WorkerThread:
-    """One daemon thread that runs functions in the order given.
+    """A daemon thread that runs functions in submission order.
 
-    Cheaper than an executor per call: no futures, one wake-up of the loop. The queue is bounded by its
-    users, each of which has at most a stated number of jobs under way.
+    A call is cheaper than with an executor, because it needs no future and wakes the loop once. The queue itself is
+    unbounded, so each caller limits its own pending jobs.
     """
 
     def __init__(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
@@ -29,8 +29,7 @@ class WorkerThread:
         self._jobs.put((work, done))
 
     async def run(self, work: Callable[[], Any]) -> Any:
-        """The same for a coroutine: waits, and raises what `work` raised. Cancelling does not stop the
-        work."""
+        """Run `work` in the thread, and return its result or raise its error. Cancelling does not stop the work."""
         future: asyncio.Future[Any] = self._loop.create_future()
 
         def done(result: Any, error: BaseException | None) -> None:
@@ -45,7 +44,7 @@ class WorkerThread:
         return await future
 
     async def close(self) -> None:
-        """Finish what was submitted, then end the thread."""
+        """Finish the submitted jobs, then stop the thread."""
         await self.run(lambda: None)
         self._jobs.put(None)
         self._thread.join()
@@ -60,9 +59,9 @@ class WorkerThread:
             failure: BaseException | None = None
             try:
                 result = work()
-            except BaseException as error:  # handed to the owner, who decides
+            except BaseException as error:  # passed to the `done` callback
                 failure = error
             try:
                 self._loop.call_soon_threadsafe(done, result, failure)
             except RuntimeError:
-                return  # the loop was closed: nobody is left to tell
+                return  # the loop is closed, so there is no one to notify

@@ -181,7 +181,7 @@ async def serve(
 ) -> AsyncIterator[Served]:
     """Run a server on which `tenant` takes the place of the default tenant. By default, it needs no login.
 
-    `facts` overrides fields of /v1/status, and `replaced` overrides fields of `ApiParts`.
+    `facts` overrides fields of /v1/status, and `replaced` overrides fields of `ApiDependencies`.
     """
     node, own_api = tenant.node, tenant.node.api
     parts = replace(own_api.node, **{"authenticator": Authenticator(open_to_all=True), **replaced})

@@ -63,7 +63,7 @@ class Links:
 
 
 class MemoryCalls:
-    """`node.links.calls.Calls` within one process."""
+    """`node.peers.rpc.PeerRpc` within one process."""
 
     def __init__(self, links: Links, node_id: str) -> None:
         self._links = links

@@ -414,7 +414,9 @@ ELSEWHERE: Final = {
     "raft.messages._Kind",
 }
 """Arrays that stay in one process, or are columns of a table. So do all of `node.worker.messages` and
-`node.graphql.messages` that nothing above refers to: a node and its processes are started from the same files."""
+`node.features.graphql.resolver.messages` that nothing above refers to: a node and its processes are started from the
+same files.
+"""
 
 
 encode: Final = msgspec.msgpack.Encoder(enc_hook=str).encode

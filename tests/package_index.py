@@ -18,7 +18,7 @@ _LOGIN = "Basic " + base64.b64encode(f"ann:{PASSWORD}".encode()).decode()
 @contextlib.contextmanager
 def package_index(folder: Path, certificate: Path | None = None) -> Iterator[str]:
     """Its address, with the login. It tells the hashes that the files had when it began. `certificate`: a
-    folder as `Certificates.write` fills it, for HTTPS."""
+    folder as `StepCertificateSet.write` fills it, for HTTPS."""
     hashes = {each.name: hashlib.sha256(each.read_bytes()).hexdigest() for each in folder.glob("*.whl")}
 
     class Handler(BaseHTTPRequestHandler):

@@ -1,8 +1,18 @@
-"""What users of Thaiyyal Node import: a client, and step types of their own. Imports nothing above itself.
+"""The public Python package of Thaiyyal Node: the API client and the tools for custom step types.
 
-`client.py` talks to a node (`Client`, and `SyncClient` for programs without asyncio); `step_types.py` has the decorator
-and says how a function's parameters are filled; `files.py` has files, which both take and give. `contract/` has
-what step packages use besides: connections and triggers.
+Start with `client.py`. This package imports nothing from the rest of the project.
+
+    client.py       `Client`, and `SyncClient` for programs without asyncio
+    models.py       executions, workflows and other response types
+    errors.py       the exceptions of the client
+    api/kv.py       the key-value store
+    files.py        files as inputs and results
+    step_types.py   the `step_type` decorator, and how a function's parameters are filled
+    testing.py      helpers that test a step package without a node
+    api/            the API calls of each feature, such as `client.audit`
+    contract/       connections, triggers and the other interfaces for step packages
+    host/           the process that runs the code of a package
+    _transport/     HTTP, credentials, retries and failover
 """
 
 from __future__ import annotations
@@ -84,7 +94,7 @@ sys.meta_path.append(_aliases.AliasImporter())
 
 
 def __getattr__(name: str) -> Any:
-    """The client is imported when it is first used: a runner that only loads step types does without aiohttp."""
+    """Import the client on first use, so that a runner that only loads step types does not import aiohttp."""
     if name in _LAZY_CLIENT_NAMES:
         from thaiyyal import client
 

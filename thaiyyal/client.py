@@ -1,33 +1,26 @@
-"""A client of a Thaiyyal cluster: async (`Client`) and blocking (`SyncClient`), with the same methods.
+"""The async `Client` and the blocking `SyncClient` for a Thaiyyal cluster.
 
     async with Client("http://127.0.0.1:7410") as client:
         execution = await client.run({"nodes": […], "edges": […]}, inputs={"amount": 3})
         print(execution.final_output)
 
-What it takes care of:
+The client handles these failures for you:
 
-- Several addresses: a call that cannot reach one, or is told 503, goes to the next at once, and the client stays with
-  the one that answers. One that failed rests for some seconds: nobody asks it while another may answer.
-- Regions: when its own is cut off and names another, calls go there until it is back (elsewhere.py).
-- Repeats: definite errors (429, 503 …), lost connections and a proxy's 502 and 504 are repeated with exponential
-  backoff and full jitter, never sooner than Retry-After says. Each start carries an idempotency key, made once, so a
-  repeat never doubles.
-- Overload: starts and signals under way at once are bounded by a window that a 429 halves and each success widens
-  again (AIMD), so that many tasks of one program find the rate that the cluster takes instead of pushing against it.
-- Operating a cluster: `client.cluster` (cluster.py); dead letters: `client.dead_letters` (letters.py); small values
-  under names: `client.values` (values.py); workflows that start by themselves: `client.schedules` and
-  `client.calendars` (schedules.py); who is let in: `client.access` (access.py), credentials.py for how.
-- Executions that have ended, as tables: `client.analytics` (analytics.py).
-- What they cost, prices, budgets and sizes: `client.cost` (cost.py).
-- How a workflow could be faster, safer or cheaper: `client.optimizing` (optimizing.py).
-- An execution as it was at any event: `at`, `evaluate` and `origin` (moments.py); `fork` (forks.py).
-- Where the nodes stand, draining a region, drills: `client.regions` (regions.py).
-- Holding live executions before a step: `client.breakpoints` (breakpoints.py).
-- GraphQL: `client.graphql` and `client.subscribe` (graphql.py).
-- Errors are `ApiError` (the node said no; `.code` is stable), `Unreachable` (nobody answered), or `WaitsForAgreement`
-  (by a rule others have to agree first: `client.decisions`, decisions.py; `when_held` waits for them, held.py).
+- Node failover: if a node is unreachable or returns 503, the request goes to the next address immediately, and the
+  client stays with the node that responds. A failed node is skipped for a few seconds while others are available.
+- Region failover: if the client's region is cut off and names another, requests go there until it recovers.
+- Retries: retryable errors (such as 429 and 503), lost connections, and 502 or 504 from a proxy are retried with
+  exponential backoff and full jitter, never sooner than `Retry-After`. Each start has an idempotency key, so a retry
+  never creates a second execution.
+- Overload: a window limits the number of concurrent starts and signals. A 429 halves it, and each success widens it
+  (AIMD), so a program converges on the rate that the cluster accepts.
 
-How calls find their way is in connection.py, what comes back in answers.py.
+A call raises `ApiError` if the node rejects it (`.code` is stable), and `Unreachable` if no node responds. It raises
+`WaitsForAgreement` if a policy requires approval first. Pass `when_held` to wait for the approval instead.
+
+Executions, workflows, time travel (`at`, `evaluate`, `origin`) and GraphQL (`graphql`, `subscribe`) are methods of the
+client. Other features are attributes, such as `client.cluster`, `client.schedules` and `client.analytics`, and are
+implemented in `api/`. Response types are in `models.py`, and the HTTP layer is in `_transport/`.
 """
 
 from __future__ import annotations
@@ -169,7 +162,7 @@ __all__ = [
     "new_idempotency_key",
 ]
 
-# One request waits at most so long for an execution; longer waits are several requests.
+# The longest time that one request waits for an execution. Longer waits use several requests.
 _wait_slice_s: Final = 30.0
 T = TypeVar("T")
 _lazy_names: Final = dict.fromkeys(
@@ -207,7 +200,7 @@ def _sync_api(module: str, name: str, wrapped: str) -> cached_property[Any]:
 
 
 class Client:
-    """Owns a connection pool; use it as `async with`, or call `close()`."""
+    """The async client. It owns a connection pool, so use it with `async with`, or call `close()`."""
 
     _time_travel: cached_property[TimeTravelCalls] = _api("debugging.time_travel", "TimeTravelCalls")
     cluster: cached_property[ClusterCalls] = _api("cluster", "ClusterCalls")
@@ -250,13 +243,18 @@ class Client:
         consistency: Literal["strong"] | None = None,
         masked: bool = False,
     ) -> None:
-        """`token`: without one THAIYYAL_API_TOKEN, the login of `thaiyyal-node login`, or what a node of this machine
-        has written for its own user.
-        `tenant`: for a token that holds for several. `ca`: a file with the certificate to trust with https://.
-        `when_held`: wait where others have to agree to a call, or go ahead; without it WaitsForAgreement is raised.
-        `why`: the reason for which it looks at marked data; it is recorded with each read.
-        `consistency`: `strong` has the leader answer every read; else, with several regions, a near replica does.
-        `masked`: responses have masks instead of personal data, so that no read of it is recorded."""
+        """Create a client for the nodes at `addresses`.
+
+        - `token`: the API token. The default is `THAIYYAL_API_TOKEN`, the session of `thaiyyal-node login`, or the
+          credential that a local node wrote for its own user.
+        - `tenant`: selects the tenant if the token is valid for several.
+        - `ca`: a file with the certificate to trust for HTTPS.
+        - `when_held`: waits for or overrides a required approval. Without it, such a call raises `WaitsForAgreement`.
+        - `why`: the reason for reading classified data, which is recorded with each read.
+        - `consistency`: `strong` sends every read to the leader. Otherwise, a multi-region cluster serves reads from a
+          region-local replica.
+        - `masked`: masks personal data in responses, so that no read of it is recorded.
+        """
         self._connection = ClusterConnection(
             addresses,
             token=token,
@@ -290,7 +288,7 @@ class Client:
 
     @property
     def owes_reason(self) -> bool:
-        """Whether an answer had a mask that a client with `why` would not get."""
+        """Whether a response had masked values that the client would have seen if it had passed `why`."""
         return self._connection.owes_reason
 
     async def close(self) -> None:
@@ -311,13 +309,13 @@ class Client:
         idempotency_key: str | None = None,
         wait_s: float = 0.0,
     ) -> Execution:
-        """Start an execution of a payload (object or JSON text) or of a registered workflow: `order`, `order@8`,
-        `order@staging`.
+        """Start an execution. It is durable when this returns.
 
-        Files in `inputs` are `bytes`, or a File that knows its type and name.
+        Pass a definition as `workflow` (an object or JSON text), or a registered workflow as `workflow_id` (`order`,
+        `order@8` or `order@staging`). A file in `inputs` is `bytes`, or a `File` with a type and name.
 
-        Durable when it returns. With `wait_s` it returns at the end of the execution or of the wait, also where a busy
-        cluster takes only work that nobody waits for: then it is started so, and waited for.
+        With `wait_s`, return when the execution ends or the time is up. If a busy cluster only accepts starts that do
+        not wait, the client starts the execution first and then waits for it.
         """
         request = Start(
             workflow=workflow,
@@ -363,7 +361,10 @@ class Client:
         timeout_s: float | None = None,
         **options: Any,
     ) -> Execution:
-        """`start`, then `wait`. Raises ExecutionFailed unless it completed, WaitTimeout after `timeout_s`."""
+        """Start an execution and wait for it to end.
+
+        Raises `ExecutionFailed` unless it completes, and `WaitTimeout` after `timeout_s`.
+        """
         first_wait = _wait_slice_s if timeout_s is None else min(timeout_s, _wait_slice_s)
         started = time.monotonic()
         execution = await self.start(workflow, wait_s=first_wait, **options)
@@ -377,7 +378,7 @@ class Client:
     async def get(
         self, execution_id: str, *, steps: bool = False, inputs: bool = False, wait_s: float = 0.0
     ) -> Execution:
-        """The execution now; with `wait_s` at its end or at the end of the wait."""
+        """Return an execution. With `wait_s`, first wait up to that long for it to end."""
         query = ({"steps": "1"} if steps else {}) | ({"inputs": "1"} if inputs else {})
         if wait_s > 0:
             query["wait_s"] = f"{min(wait_s, 300.0):.3f}"
@@ -385,12 +386,12 @@ class Client:
         return parse_execution(await self._connection.call("GET", path, query=query, answer_s=wait_s))
 
     async def wait(self, execution_id: str, *, timeout_s: float | None = None) -> Execution:
-        """The ended execution, whatever its end. Raises WaitTimeout."""
+        """Wait for an execution to end with any status, and return it. Raises `WaitTimeout` after `timeout_s`."""
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
         while True:
             left = _wait_slice_s if deadline is None else min(_wait_slice_s, deadline - time.monotonic())
             execution = await self.get(execution_id, wait_s=max(0.0, left))
-            execution_id = execution.id  # a part of it may have been given, which costs a search
+            execution_id = execution.id  # a partial id would cost a search in every request
             if execution.is_terminal:
                 return execution
             if deadline is not None and time.monotonic() >= deadline:
@@ -408,8 +409,11 @@ class Client:
         limit: int = 50,
         cursor: str | None = None,
     ) -> Page:
-        """A page of executions, newest first. `text` is a part of the id, workflow, tags or error; `since` and `until`
-        are RFC 3339 times of their acceptance. With these a page may be empty and still have a cursor."""
+        """Return a page of executions, newest first.
+
+        `text` matches part of the id, workflow, tags or error. `since` and `until` are RFC 3339 bounds on the creation
+        time. With these filters, a page can be empty and still have a cursor.
+        """
         query = {"limit": str(limit)}
         named = (("status", status), ("workflow", workflow), ("text", text), ("cursor", cursor))
         for name, value in (*named, ("since", since), ("until", until)):
@@ -424,14 +428,15 @@ class Client:
         )
 
     async def cancel(self, execution_id: str, *, reason: str = "") -> Execution:
-        """Returns when the cancellation is durable; the execution may still be `cancelling`."""
+        """Cancel an execution. This returns once the request is durable, so the status may still be `cancelling`."""
         path = f"/v1/executions/{_quote_segment(execution_id)}/cancel"
         return parse_execution(await self._connection.call("POST", path, body={"reason": reason}))
 
     async def why(self, execution_id: str) -> Mapping[str, Any]:
-        """Why each of its steps does not go on, and what would change it: `{"text", "to_change", "reasons": […]}`.
+        """Explain why the steps of an execution are not progressing, and what would unblock them.
 
-        `writes` lists the in-doubt writes, and the writes that a retry would send with their idempotency keys.
+        The result is `{"text", "to_change", "reasons": […]}`. Its `writes` lists the in-doubt writes, and the writes
+        that a retry would send with their idempotency keys.
         """
         return _as_mapping(
             await self._connection.call("GET", f"/v1/executions/{_quote_segment(execution_id)}/why")
@@ -447,9 +452,10 @@ class Client:
         tenant: str | None = None,
         limit: int = 100,
     ) -> Mapping[str, Any]:
-        """What all attempts have used, by workflow, tenant or day: `{"usage": [lines], "total": line, …}`.
+        """Return the resource usage of all attempts, grouped by workflow, tenant or day.
 
-        `since` and `until` are dates such as 2026-05-31; without them the last 30 days.
+        The result is `{"usage": [rows], "total": row, …}`. `since` and `until` are dates such as 2026-05-31. The
+        default is the last 30 days.
         """
         query = {"by": by, "limit": str(limit)}
         for name, value in (("since", since), ("until", until), ("workflow", workflow), ("tenant", tenant)):
@@ -458,48 +464,51 @@ class Client:
         return _as_mapping(await self._connection.call("GET", "/v1/usage", query=query))
 
     async def queues(self) -> tuple[Mapping[str, Any], ...]:
-        """Queues with something in them, paused ones, and those that workers name."""
+        """List the queues that have tasks, are paused, or are named by a worker."""
         return tuple((await self._connection.call("GET", "/v1/queues"))["queues"])
 
     async def autoscale(
         self, queue: str | None = None, *, slots_per_worker: int | None = None
     ) -> Mapping[str, Any]:
-        """How much work there is, and how many workers there should be: `{"total": {…}, "queues": {name: {…}}}`."""
+        """Return the load and the recommended number of workers: `{"total": {…}, "queues": {name: {…}}}`."""
         query = {} if queue is None else {"queue": queue}
         if slots_per_worker is not None:
             query["slots_per_worker"] = str(slots_per_worker)
         return _as_mapping(await self._connection.call("GET", "/v1/autoscale", query=query))
 
     async def autoscale_work(self) -> Mapping[str, Any]:
-        """What runs and waits, by what it needs of a node, and what each node has: `{"needs": […], "nodes": […]}`."""
+        """Return running and queued work by node requirement (`needs`), and each node's capacity (`nodes`)."""
         return _as_mapping(await self._connection.call("GET", "/v1/autoscale/work"))
 
     async def pause_queue(
         self, queue: str, *, on: bool = True, reason: str = "", by: str = ""
     ) -> tuple[Mapping[str, Any], ...]:
-        """Hand out nothing of a queue (`on=False`: do again); what runs goes on."""
+        """Stop dispatching the tasks of a queue, or resume with `on=False`. Running tasks continue."""
         path = f"/v1/queues/{_quote_segment(queue)}/{'pause' if on else 'resume'}"
         response = await self._connection.call("POST", path, body={"reason": reason, "by": by}, repeatable=on)
         return tuple(response["queues"])
 
     async def secrets(self) -> tuple[Mapping[str, Any], ...]:
-        """Names of the secrets that steps may read, since when, and the `place` of linked ones; never a value."""
+        """List the secrets with their names, timestamps and, if linked, their `place`. Values are never returned."""
         return tuple((await self._connection.call("GET", "/v1/secrets"))["secrets"])
 
     async def set_secret(self, name: str, value: str) -> None:
-        """Keep a secret, or replace it. Durable when it returns."""
+        """Create or replace a secret. It is durable when this returns."""
         await self._connection.call("PUT", f"/v1/secrets/{_quote_segment(name)}", body={"value": value})
 
     async def link_secret(self, name: str, place: str) -> None:
-        """Say where a secret lives, such as `vault:database/creds/refunds`; it replaces one of this name."""
+        """Link a secret to an external location, such as `vault:database/creds/refunds`.
+
+        This replaces any secret with the same name.
+        """
         await self._connection.call("PUT", f"/v1/secrets/{_quote_segment(name)}/link", body={"place": place})
 
     async def unlink_secret(self, name: str) -> None:
-        """Forget a link; never a secret that the cluster keeps."""
+        """Remove the link to an external secret. This never deletes a secret that the cluster stores."""
         await self._connection.call("DELETE", f"/v1/secrets/{_quote_segment(name)}/link")
 
     async def delete_secret(self, name: str) -> None:
-        """Forget a secret, kept or linked."""
+        """Delete a stored or linked secret."""
         await self._connection.call("DELETE", f"/v1/secrets/{_quote_segment(name)}")
 
     async def blockers(self) -> Mapping[str, Any]:
@@ -507,13 +516,13 @@ class Client:
         return _as_mapping(await self._connection.call("GET", "/v1/blockers"))
 
     async def breakers(self) -> tuple[Mapping[str, Any], ...]:
-        """Circuit breakers that are not closed, are forced, or have counted calls lately."""
+        """List the circuit breakers that are not closed, are forced, or have counted calls recently."""
         return tuple((await self._connection.call("GET", "/v1/breakers"))["breakers"])
 
     async def force_breaker(
         self, breaker_id: str, state: str, *, reason: str = "", by: str = ""
     ) -> tuple[Mapping[str, Any], ...]:
-        """Keep a breaker `open` or `closed`; `auto`: it decides by itself again."""
+        """Force a circuit breaker to stay `open` or `closed`, or return it to `auto`."""
         body = {"state": state, "reason": reason, "by": by}
         response = await self._connection.call(
             "POST", f"/v1/breakers/{_quote_segment(breaker_id)}/force", body=body
@@ -521,15 +530,21 @@ class Client:
         return tuple(response["breakers"])
 
     async def pause(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """Hand out nothing more of it. What runs goes on; timers and signals are taken. Durable when it returns."""
+        """Pause an execution, so that no more of its tasks are dispatched.
+
+        Running tasks continue, and timers and signals are still accepted. The pause is durable when this returns.
+        """
         return await self._control_execution(execution_id, "pause", reason=reason, by=by)
 
     async def resume(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """Go on with a paused execution."""
+        """Resume a paused execution."""
         return await self._control_execution(execution_id, "resume", reason=reason, by=by)
 
     async def terminate(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """End the execution and the children that it waits for now. Interrupted writes are recorded as in doubt."""
+        """Immediately end an execution and the children that it waits for.
+
+        Interrupted writes are recorded as in doubt.
+        """
         return await self._control_execution(execution_id, "terminate", reason=reason, by=by)
 
     async def retry(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
@@ -546,7 +561,7 @@ class Client:
         reason: str = "",
         by: str = "",
     ) -> Execution:
-        """Take `value` as the result of a step that waits or has failed, and go on."""
+        """Skip a waiting or failed step, and continue with `value` as its result."""
         what = f"steps/{_quote_segment(step)}/skip"
         value = await upload_if_large(self._connection, value)
         return await self._control_execution(
@@ -583,10 +598,12 @@ class Client:
         dry_run: bool = False,
         **how: Unpack[ForkFrom],
     ) -> Execution | ForkPreview:
-        """A new execution with what this one had before a step (of the round `path`), or after the event `at`.
+        """Start a new execution from an earlier state of this one.
 
-        `inputs` replace its inputs, `results` some results (`{"discount[2]": …}`), `workflow` or `version` its
-        definition; `paused` starts it held. With `dry_run` nothing starts: the answer says what is kept and what runs.
+        The fork starts before `from_step` (in the loop iteration `path`), or after the event `at`. `inputs` replaces
+        the inputs, `results` replaces step results (`{"discount[2]": …}`), and `workflow` or `version` replaces the
+        definition. With `paused`, the fork starts paused. With `dry_run`, nothing starts, and the result says which
+        steps would be reused and which would run.
 
         A fork has its own idempotency keys, so the dry run's `writes_again` may take effect twice.
         """
@@ -601,32 +618,41 @@ class Client:
         path: Sequence[int] | None = None,
         step: str | None = None,
     ) -> ExecutionSnapshot:
-        """The execution as it was after an event; with `step` what that one got and gave. Raises NotRecorded."""
+        """Return the state of an execution after the event `seq`, or raise `NotRecorded`.
+
+        With `step`, the result includes that step's input and output.
+        """
         return await self._time_travel.at(execution_id, seq, path=path, step=step)
 
     async def evaluate(
         self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[EvaluationScope]
     ) -> Evaluation:
-        """What an expression gives after the event `at`; with `first` the first event, from `at` on, where it holds."""
+        """Evaluate an expression against the state after the event `at`.
+
+        With `first`, find the first event from `at` onward at which the expression is true.
+        """
         return await self._time_travel.evaluate(execution_id, expression, where, first=first)
 
     async def origin(
         self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]
     ) -> ValueLineage:
-        """Where the value of an expression came from, back to inputs, signals and answers from outside."""
+        """Trace the lineage of an expression's value back to inputs, signals and external responses."""
         return await self._time_travel.origin(execution_id, expression, where)
 
     async def bundle(self, execution_id: str, *, values: Iterable[str] = (), logs: bool = False) -> bytes:
-        """An execution and its children as one file, for `debug` and `replay`. Values are stand-ins but those named:
-        `["node.price", "inputs.total"]`, or `["*"]`. `logs`: with `*`, also what its steps printed and logged."""
+        """Download a debug bundle of an execution and its children, for `debug` and `replay`.
+
+        Values are replaced by placeholders unless `values` names them, as in `["node.price", "inputs.total"]` or
+        `["*"]`. With `["*"]` and `logs`, the bundle includes the step logs.
+        """
         return await self._time_travel.bundle(execution_id, values, logs=logs)
 
     async def fetch(self, value: Any) -> Any:
-        """A result with what is too big for an answer, and only named there: `{"$payload": …, "bytes": …}`."""
+        """Return `value` with each large-value reference (`{"$payload": …, "bytes": …}`) replaced by its content."""
         return await fetch_references(self._connection, value)
 
     async def _control_execution(self, execution_id: str, action: str, **fields: Any) -> Execution:
-        """Each call has a key of its own, so that repeating it after a lost connection does no harm."""
+        """Send a control action with a new idempotency key, so that a retry after a lost connection is safe."""
         path = f"/v1/executions/{_quote_segment(execution_id)}/{action}"
         key = new_idempotency_key()
         return parse_execution(
@@ -644,15 +670,17 @@ class Client:
         path: Sequence[int] = (),
         require_path: bool = False,
     ) -> Execution:
-        """Hand a value to the step that waits for this signal, now or later. Durable when it returns; `raw["signal"]`
-        says whether a step has taken it. An approval takes `{"approved": True}` or False, under this client's login.
+        """Send a signal to the step that waits for it now or later.
 
-        Under one `key` an execution takes a signal once; without one each call has a key of its own, so that repeating
-        it after a lost connection does no harm.
+        The signal is durable when this returns, and `raw["signal"]` says whether a step has received it. To decide an
+        approval as this client's user, send `{"approved": True}` or `{"approved": False}`.
 
-        `step` and `path` send the signal to one round of a step in a loop, which must be waiting. Pass them, or a
-        `key`, when you decide an approval in a loop. With `require_path`, such an approval refuses a signal without
-        `path`, unless only its first round is waiting.
+        An execution accepts only one signal for each `key`. By default, each call generates its own key, so a retry
+        after a lost connection is safe.
+
+        `step` and `path` send the signal to one iteration of a step in a loop, which must be waiting. Pass them, or a
+        `key`, when you decide an approval in a loop. With `require_path`, such an approval rejects a signal without
+        `path`, unless only its first iteration is waiting.
         """
         url = f"/v1/executions/{_quote_segment(execution_id)}/signals/{_quote_segment(name)}"
         payload = await upload_if_large(self._connection, payload)
@@ -670,12 +698,12 @@ class Client:
         return parse_execution(await self._connection.call("POST", url, body=body, key=key))
 
     async def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:
-        """Everything that has happened so far."""
+        """Return all events of an execution so far."""
         events: list[Event] = []
         position: int | None = after
         while position is not None:
             path = f"/v1/executions/{_quote_segment(execution_id)}/history"
-            # The node goes through all earlier events for each page, so pages are as long as it allows.
+            # The node scans all earlier events for each page, so request the largest page that it allows.
             response = await self._connection.call(
                 "GET", path, query={"after": str(position), "limit": "10000"}
             )
@@ -684,8 +712,11 @@ class Client:
         return tuple(events)
 
     async def events(self, execution_id: str, *, after: int = 0) -> AsyncIterator[Event]:
-        """Events as they happen, to the end of the execution. Goes on by itself after a lost connection, as long as a
-        restart may take (`RetrySettings.total_max_s`)."""
+        """Stream the events of an execution until it ends.
+
+        After a lost connection, the client tries to reconnect for `RetrySettings.total_max_s`, which covers a node
+        restart.
+        """
         path = f"/v1/executions/{_quote_segment(execution_id)}/events"
         failures = StreamFailures()
         while True:
@@ -710,10 +741,11 @@ class Client:
     async def batch(
         self, starts: Iterable[Start | Payload], *, wait_s: float = 0.0
     ) -> Sequence[Execution | ApiError]:
-        """Start many together; one answer per start, in order. The batch is no transaction.
+        """Start many executions, and return one result for each start, in order.
 
-        A `Start` takes what `start` takes; a workflow alone is one, too. There may be any number of them, and those
-        that a busy cluster refuses are sent again. With `wait_s` it returns at the end of all, or of the wait.
+        Each item is a `Start`, which takes the arguments of `start`, or a workflow definition. The batch can have any
+        size and is not atomic. Starts that a busy cluster rejects are retried. With `wait_s`, return when all
+        executions have ended or the time is up.
         """
 
         async def wait(execution_id: str, left_s: float) -> Execution:
@@ -741,12 +773,17 @@ class Client:
         from_file: bool = False,
         check_callers: bool = False,
     ) -> Workflow:
-        """Register a payload; the same meaning gives the version that it has already. `live` moves to it, unless
-        `hold`; with `check_callers` not where that breaks some. `if_version`: only while that is the live one, or a
-        newest that is held, 0: only a new workflow; `if_hash`: the same by its `hash`; else `conflict`.
+        """Register a workflow definition. An equivalent definition does not create a new version.
 
-        With `signatures`, what `.sig` files have, `workflow` is the bytes of the signed file, JSON or YAML. Raises
-        ValueError, and sends nothing, for what is no signature."""
+        The `live` label moves to the version, unless `hold` stages it. With `check_callers`, the label does not move if
+        that would break callers.
+
+        With `if_version`, the call fails with `conflict` unless that version is live, or is the newest and staged. 0
+        requires a new workflow. `if_hash` makes the same check by `hash`.
+
+        `signatures` holds the contents of `.sig` files. `workflow` must then be the bytes of the signed JSON or YAML
+        file. A value that is not a signature raises `ValueError`, and nothing is sent.
+        """
         body = signed_fields(workflow, signatures) if signatures else {"workflow": parse_payload(workflow)}
         body |= {"name": name, "description": description}
         if workflow_id is not None:
@@ -760,7 +797,7 @@ class Client:
         return parse_workflow(await self._connection.call("POST", "/v1/workflows", body=body))
 
     async def get_workflow(self, workflow_id: str, *, version: VersionPin = None) -> Workflow:
-        """A registered workflow with its payload: `order`, `order@8` or `order@staging`."""
+        """Return a registered workflow (`order`, `order@8` or `order@staging`) with its definition."""
         query = {} if version is None else {"version": str(version)}
         return parse_workflow(
             await self._connection.call("GET", f"/v1/workflows/{_quote_segment(workflow_id)}", query=query)
@@ -769,7 +806,7 @@ class Client:
     async def list_workflows(
         self, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[Workflow, ...], str | None]:
-        """The live version of each, and a cursor that continues."""
+        """Return a page with the live version of each workflow, and the cursor for the next page."""
         query = {"limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
         response = await self._connection.call("GET", "/v1/workflows", query=query)
         return tuple(parse_workflow(item) for item in response["workflows"]), response["cursor"]
@@ -777,7 +814,7 @@ class Client:
     async def list_workflow_versions(
         self, workflow_id: str, *, limit: int = 20, before: int | None = None
     ) -> tuple[tuple[Workflow, ...], int | None]:
-        """Newest first, without payloads, and the `before` that continues."""
+        """Return a page of versions without definitions, newest first, and the `before` for the next page."""
         query = {"limit": str(limit)} | ({} if before is None else {"before": str(before)})
         response = await self._connection.call(
             "GET", f"/v1/workflows/{_quote_segment(workflow_id)}/versions", query=query
@@ -785,14 +822,18 @@ class Client:
         return tuple(parse_workflow(item) for item in response["versions"]), response["next_before"]
 
     async def delete_workflow(self, workflow_id: str) -> None:
-        """With all its versions; executions under way go on."""
+        """Delete a workflow and all of its versions. Running executions continue."""
         await self._connection.call("DELETE", f"/v1/workflows/{_quote_segment(workflow_id)}")
 
     async def validate(
         self, workflow: Mapping[str, Any] | str | bytes, *, cluster: bool = False
     ) -> Mapping[str, Any]:
-        """`{"valid", "error", "problems": [{"path", "message", "code"}], "steps_total"}`. With `cluster` also `runs`
-        and `obstacles`: what keeps this cluster from running it at present."""
+        """Validate a workflow definition.
+
+        The result is `{"valid", "error", "problems": [{"path", "message", "code"}],
+        "steps_total"}`. With `cluster`, `runs` says whether this cluster can run the workflow now, and `obstacles` says
+        why not.
+        """
         body = {"workflow": parse_payload(workflow), **({"cluster": True} if cluster else {})}
         response = await self._connection.call("POST", "/v1/workflows:validate", body=body)
         return _as_mapping(response)
@@ -800,8 +841,11 @@ class Client:
     async def import_workflow(
         self, content: bytes, *, name: str = "", engine: str | None = None
     ) -> Mapping[str, Any]:
-        """The file of another engine as `{"engine", "whole", "workflows", "constructs", "to_make", "files"}`. Nothing
-        is registered. `name`: of the file. `engine`: where the file does not tell."""
+        """Convert a workflow file from another engine, without registering anything.
+
+        `name` is the file name. Pass `engine` if it cannot be detected from the file. The result is `{"engine",
+        "whole", "workflows", "constructs", "to_make", "files"}`.
+        """
         query = {"name": name, **({"from": engine} if engine else {})}
         body = File(content)
         return _as_mapping(
@@ -809,11 +853,11 @@ class Client:
         )
 
     async def status(self) -> Mapping[str, Any]:
-        """The node that answers, at this moment."""
+        """Return the current status of the responding node."""
         return _as_mapping(await self._connection.call("GET", "/v1/status"))
 
     async def sbom(self) -> Mapping[str, Any]:
-        """What the node that answers is made of, as CycloneDX has it."""
+        """Return the software bill of materials of the responding node, in CycloneDX format."""
         return _as_mapping(await self._connection.call("GET", "/v1/sbom"))
 
     # --- GraphQL
@@ -827,11 +871,14 @@ class Client:
         operation: str | None = None,
         idempotency_key: str | None = None,
     ) -> GraphQLAnswer:
-        """Run a query or mutations: a text, or the `document_id` of a trusted one; of several the `operation`.
+        """Run a GraphQL query or mutation, given as text or as the `document_id` of a trusted document.
 
-        Raises GraphQLError when the document is refused or all its root fields have failed; the errors of an answer
-        that has something are in its `errors`. `when_held` does not count here: a mutation that others have to agree to
-        is an error that is a WaitsForAgreement, too."""
+        `operation` selects one of several operations. Raises `GraphQLError` if the document is rejected or all root
+        fields fail. A partial result lists its errors in `errors`.
+
+        `when_held` does not apply here. A mutation that needs approval produces an error that is also a
+        `WaitsForAgreement`.
+        """
         return await self._graphql.ask(
             document, variables, document_id=document_id, operation=operation, key=idempotency_key
         )
@@ -845,9 +892,11 @@ class Client:
         operation: str | None = None,
         after: str | None = None,
     ) -> AsyncGenerator[GraphQLAnswer]:
-        """The messages of a subscription, until it completes; `after`: the `cursor` of the last one that was seen.
+        """Stream the messages of a GraphQL subscription until it completes.
 
-        Goes on by itself at another node, as `events` does, and leaves nothing out. Raises as `graphql` does."""
+        To resume, pass the `cursor` of the last received message as `after`. Like `events`, this reconnects to another
+        node without missing a message. It raises the same errors as `graphql`.
+        """
         return self._graphql.subscribe(
             document, variables, document_id=document_id, operation=operation, after=after
         )
@@ -861,7 +910,7 @@ class Client:
         return parse_step_lines(response)
 
     async def follow_logs(self, execution_id: str, *, step: str | None = None) -> AsyncIterator[StepLine]:
-        """The same as it comes, to the end of the execution; goes on by itself as `events` does."""
+        """Stream the step logs of an execution until it ends. This reconnects automatically, like `events`."""
         path = f"/v1/executions/{_quote_segment(execution_id)}/logs/live"
         seen: set[str] = set()
         failures = StreamFailures()
@@ -885,7 +934,7 @@ class Client:
             await self._connection.pause(failures.in_a_row)
 
 
-# After `execution_failed` there are more when somebody has retried it: the node is asked again, and says if not.
+# `execution_failed` is not final, because a retry adds more events. The node reports whether the stream has ended.
 _FINAL_EVENTS = frozenset(f"execution_{status}" for status in TERMINAL if status != "failed")
 
 
@@ -897,13 +946,13 @@ def _as_mapping(response: Any) -> Mapping[str, Any]:
     return response if isinstance(response, dict) else {}
 
 
-# --- the blocking face ------------------------------------------------------------------------------------
+# --- the blocking client ------------------------------------------------------------------------------------
 
 
 class SyncClient:
-    """The same client for programs without asyncio. Usable from several threads; use it as `with`, or `close()`.
+    """The blocking client, for programs without asyncio. Use it in a `with` block, or call `close()`.
 
-    It runs an event loop in a thread of its own; every method blocks until its answer is there.
+    It runs an event loop in its own thread, and can be used from several threads.
     """
 
     cluster: cached_property[SyncCluster] = _sync_api("cluster", "SyncCluster", "cluster")
@@ -988,7 +1037,7 @@ class SyncClient:
 
     @property
     def owes_reason(self) -> bool:
-        """See Client.owes_reason."""
+        """See `Client.owes_reason`."""
         return self._client.owes_reason
 
     def close(self) -> None:
@@ -1012,35 +1061,35 @@ class SyncClient:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
     def start(self, workflow: Mapping[str, Any] | str | bytes | None = None, **options: Any) -> Execution:
-        """See Client.start."""
+        """See `Client.start`."""
         return self._wait(self._client.start(workflow, **options))
 
     def run(self, workflow: Mapping[str, Any] | str | bytes | None = None, **options: Any) -> Execution:
-        """See Client.run."""
+        """See `Client.run`."""
         return self._wait(self._client.run(workflow, **options))
 
     def get(
         self, execution_id: str, *, steps: bool = False, inputs: bool = False, wait_s: float = 0.0
     ) -> Execution:
-        """See Client.get."""
+        """See `Client.get`."""
         return self._wait(self._client.get(execution_id, steps=steps, inputs=inputs, wait_s=wait_s))
 
     def wait(self, execution_id: str, *, timeout_s: float | None = None) -> Execution:
-        """See Client.wait."""
+        """See `Client.wait`."""
         return self._wait(self._client.wait(execution_id, timeout_s=timeout_s))
 
     def list(self, **filters: Any) -> Page:
-        """See Client.list."""
+        """See `Client.list`."""
         return self._wait(self._client.list(**filters))
 
     def autoscale(
         self, queue: str | None = None, *, slots_per_worker: int | None = None
     ) -> Mapping[str, Any]:
-        """See Client.autoscale."""
+        """See `Client.autoscale`."""
         return self._wait(self._client.autoscale(queue, slots_per_worker=slots_per_worker))
 
     def autoscale_work(self) -> Mapping[str, Any]:
-        """See Client.autoscale_work."""
+        """See `Client.autoscale_work`."""
         return self._wait(self._client.autoscale_work())
 
     def usage(
@@ -1053,79 +1102,79 @@ class SyncClient:
         tenant: str | None = None,
         limit: int = 100,
     ) -> Mapping[str, Any]:
-        """See Client.usage."""
+        """See `Client.usage`."""
         return self._wait(
             self._client.usage(by=by, since=since, until=until, workflow=workflow, tenant=tenant, limit=limit)
         )
 
     def queues(self) -> tuple[Mapping[str, Any], ...]:
-        """See Client.queues."""
+        """See `Client.queues`."""
         return self._wait(self._client.queues())
 
     def pause_queue(
         self, queue: str, *, on: bool = True, reason: str = "", by: str = ""
     ) -> tuple[Mapping[str, Any], ...]:
-        """See Client.pause_queue."""
+        """See `Client.pause_queue`."""
         return self._wait(self._client.pause_queue(queue, on=on, reason=reason, by=by))
 
     def secrets(self) -> tuple[Mapping[str, Any], ...]:
-        """See Client.secrets."""
+        """See `Client.secrets`."""
         return self._wait(self._client.secrets())
 
     def set_secret(self, name: str, value: str) -> None:
-        """See Client.set_secret."""
+        """See `Client.set_secret`."""
         self._wait(self._client.set_secret(name, value))
 
     def link_secret(self, name: str, place: str) -> None:
-        """See Client.link_secret."""
+        """See `Client.link_secret`."""
         self._wait(self._client.link_secret(name, place))
 
     def unlink_secret(self, name: str) -> None:
-        """See Client.unlink_secret."""
+        """See `Client.unlink_secret`."""
         self._wait(self._client.unlink_secret(name))
 
     def delete_secret(self, name: str) -> None:
-        """See Client.delete_secret."""
+        """See `Client.delete_secret`."""
         self._wait(self._client.delete_secret(name))
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """See Client.addresses."""
+        """See `Client.addresses`."""
         return self._client.addresses
 
     @property
     def pending_requests(self) -> tuple[PendingRequest, ...]:
-        """See Client.pending_requests."""
+        """See `Client.pending_requests`."""
         return self._client.pending_requests
 
     def blockers(self) -> Mapping[str, Any]:
-        """See Client.blockers."""
+        """See `Client.blockers`."""
         return self._wait(self._client.blockers())
 
     def breakers(self) -> tuple[Mapping[str, Any], ...]:
-        """See Client.breakers."""
+        """See `Client.breakers`."""
         return self._wait(self._client.breakers())
 
     def force_breaker(
         self, breaker_id: str, state: str, *, reason: str = "", by: str = ""
     ) -> tuple[Mapping[str, Any], ...]:
-        """See Client.force_breaker."""
+        """See `Client.force_breaker`."""
         return self._wait(self._client.force_breaker(breaker_id, state, reason=reason, by=by))
 
     def why(self, execution_id: str) -> Mapping[str, Any]:
-        """See Client.why."""
+        """See `Client.why`."""
         return self._wait(self._client.why(execution_id))
 
     def pause(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """See Client.pause."""
+        """See `Client.pause`."""
         return self._wait(self._client.pause(execution_id, reason=reason, by=by))
 
     def resume(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """See Client.resume."""
+        """See `Client.resume`."""
         return self._wait(self._client.resume(execution_id, reason=reason, by=by))
 
     def retry(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """See Client.retry."""
+        """See `Client.retry`."""
         return self._wait(self._client.retry(execution_id, reason=reason, by=by))
 
     def skip(
@@ -1138,7 +1187,7 @@ class SyncClient:
         reason: str = "",
         by: str = "",
     ) -> Execution:
-        """See Client.skip."""
+        """See `Client.skip`."""
         return self._wait(self._client.skip(execution_id, step, value, path=path, reason=reason, by=by))
 
     @overload
@@ -1171,7 +1220,7 @@ class SyncClient:
         dry_run: bool = False,
         **how: Unpack[ForkFrom],
     ) -> Execution | ForkPreview:
-        """See Client.fork."""
+        """See `Client.fork`."""
         options = ForkOptions(inputs=inputs, results=results, reason=reason, by=by, **how)
         if dry_run:
             return self._wait(self._client.fork(execution_id, from_step, dry_run=True, **options))
@@ -1185,33 +1234,33 @@ class SyncClient:
         path: Sequence[int] | None = None,
         step: str | None = None,
     ) -> ExecutionSnapshot:
-        """See Client.at."""
+        """See `Client.at`."""
         return self._wait(self._client.at(execution_id, seq, path=path, step=step))
 
     def evaluate(
         self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[EvaluationScope]
     ) -> Evaluation:
-        """See Client.evaluate."""
+        """See `Client.evaluate`."""
         return self._wait(self._client.evaluate(execution_id, expression, first=first, **where))
 
     def origin(self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]) -> ValueLineage:
-        """See Client.origin."""
+        """See `Client.origin`."""
         return self._wait(self._client.origin(execution_id, expression, **where))
 
     def bundle(self, execution_id: str, *, values: Iterable[str] = (), logs: bool = False) -> bytes:
-        """See Client.bundle."""
+        """See `Client.bundle`."""
         return self._wait(self._client.bundle(execution_id, values=values, logs=logs))
 
     def terminate(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """See Client.terminate."""
+        """See `Client.terminate`."""
         return self._wait(self._client.terminate(execution_id, reason=reason, by=by))
 
     def cancel(self, execution_id: str, *, reason: str = "") -> Execution:
-        """See Client.cancel."""
+        """See `Client.cancel`."""
         return self._wait(self._client.cancel(execution_id, reason=reason))
 
     def fetch(self, value: Any) -> Any:
-        """See Client.fetch."""
+        """See `Client.fetch`."""
         return self._wait(self._client.fetch(value))
 
     def signal(
@@ -1225,7 +1274,7 @@ class SyncClient:
         path: Sequence[int] = (),
         require_path: bool = False,
     ) -> Execution:
-        """See Client.signal."""
+        """See `Client.signal`."""
         return self._wait(
             self._client.signal(
                 execution_id, name, payload, key=key, step=step, path=path, require_path=require_path
@@ -1233,35 +1282,35 @@ class SyncClient:
         )
 
     def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:
-        """See Client.history."""
+        """See `Client.history`."""
         return self._wait(self._client.history(execution_id, after=after))
 
     def logs(self, execution_id: str, *, step: str | None = None) -> StepLines:
-        """See Client.logs."""
+        """See `Client.logs`."""
         return self._wait(self._client.logs(execution_id, step=step))
 
     def follow_logs(self, execution_id: str, *, step: str | None = None) -> Iterator[StepLine]:
-        """See Client.follow_logs."""
+        """See `Client.follow_logs`."""
         return self._iterate(self._client.follow_logs(execution_id, step=step))
 
     def events(self, execution_id: str, *, after: int = 0) -> Iterator[Event]:
-        """See Client.events."""
+        """See `Client.events`."""
         return self._iterate(self._client.events(execution_id, after=after))
 
     def graphql(
         self, document: str | None = None, variables: Mapping[str, Any] | None = None, **options: str | None
     ) -> GraphQLAnswer:
-        """See Client.graphql."""
+        """See `Client.graphql`."""
         return self._wait(self._client.graphql(document, variables, **options))
 
     def subscribe(
         self, document: str | None = None, variables: Mapping[str, Any] | None = None, **options: str | None
     ) -> Iterator[GraphQLAnswer]:
-        """See Client.subscribe."""
+        """See `Client.subscribe`."""
         return self._iterate(self._client.subscribe(document, variables, **options), buffered_max=1)
 
     def _iterate(self, source: AsyncIterator[T], *, buffered_max: int = sys.maxsize) -> Iterator[T]:
-        """`ahead_max`: when more items than these lie unread, the source waits."""
+        """Turn an async iterator into a blocking one. The source waits if over `buffered_max` items are unread."""
         queue: SimpleQueue[T | BaseException | None] = SimpleQueue()
         buffer_slots = asyncio.Semaphore(buffered_max)
 
@@ -1290,47 +1339,47 @@ class SyncClient:
     def batch(
         self, starts: Iterable[Start | Payload], *, wait_s: float = 0.0
     ) -> Sequence[Execution | ApiError]:
-        """See Client.batch."""
+        """See `Client.batch`."""
         return self._wait(self._client.batch(starts, wait_s=wait_s))
 
     def register_workflow(self, workflow: Mapping[str, Any] | str | bytes, **options: Any) -> Workflow:
-        """See Client.register_workflow."""
+        """See `Client.register_workflow`."""
         return self._wait(self._client.register_workflow(workflow, **options))
 
     def get_workflow(self, workflow_id: str, *, version: VersionPin = None) -> Workflow:
-        """See Client.get_workflow."""
+        """See `Client.get_workflow`."""
         return self._wait(self._client.get_workflow(workflow_id, version=version))
 
     def list_workflows(self, **filters: Any) -> tuple[tuple[Workflow, ...], str | None]:
-        """See Client.list_workflows."""
+        """See `Client.list_workflows`."""
         return self._wait(self._client.list_workflows(**filters))
 
     def list_workflow_versions(
         self, workflow_id: str, **options: Any
     ) -> tuple[tuple[Workflow, ...], int | None]:
-        """See Client.list_workflow_versions."""
+        """See `Client.list_workflow_versions`."""
         return self._wait(self._client.list_workflow_versions(workflow_id, **options))
 
     def delete_workflow(self, workflow_id: str) -> None:
-        """See Client.delete_workflow."""
+        """See `Client.delete_workflow`."""
         self._wait(self._client.delete_workflow(workflow_id))
 
     def validate(
         self, workflow: Mapping[str, Any] | str | bytes, *, cluster: bool = False
     ) -> Mapping[str, Any]:
-        """See Client.validate."""
+        """See `Client.validate`."""
         return self._wait(self._client.validate(workflow, cluster=cluster))
 
     def import_workflow(
         self, content: bytes, *, name: str = "", engine: str | None = None
     ) -> Mapping[str, Any]:
-        """See Client.import_workflow."""
+        """See `Client.import_workflow`."""
         return self._wait(self._client.import_workflow(content, name=name, engine=engine))
 
     def status(self) -> Mapping[str, Any]:
-        """See Client.status."""
+        """See `Client.status`."""
         return self._wait(self._client.status())
 
     def sbom(self) -> Mapping[str, Any]:
-        """See Client.sbom."""
+        """See `Client.sbom`."""
         return self._wait(self._client.sbom())

@@ -1,4 +1,4 @@
-"""What the client raises."""
+"""The exceptions of the client."""
 
 from __future__ import annotations
 
@@ -9,25 +9,33 @@ from thaiyyal._transport.failover import parse_failover_hint
 
 
 class ClientError(Exception):
-    """Base of what the client raises."""
+    """The base class of the client's exceptions."""
 
 
 class Unreachable(ClientError):
-    """No address answered. For a start: it may have been accepted; repeat it with the same idempotency key."""
+    """Raised if no node responds.
+
+    A start may still have been accepted, so retry it with the same idempotency key.
+    """
 
 
 class Untrusted(Unreachable):
-    """The node shows a certificate of a CA that this machine does not know: `Client(ca=…)` or THAIYYAL_CA names it."""
+    """Raised if the node's certificate has an unknown CA. Trust it with `Client(ca=…)` or `THAIYYAL_CA`."""
 
 
 class WaitsForAgreement(ClientError):
-    """Nothing has been done yet: by a rule others have to agree first. Then the cluster carries the call out by itself;
-    `client.decisions.wait(error.request)` waits for that.
+    """Raised if a policy requires other people to approve the call, which has had no effect yet.
 
-    `request` is its id, `rq-17`; `waits_for` who has to agree, `("1 of finance",)`; `thing` what it is about, `workflow
-    payout`; `until` the time after which it is forgotten. With `send_again` the cluster has not kept the call, as it
-    holds a secret or is for one node: send it again when they have agreed. `not_urgent`: why it could not go ahead,
-    although that was asked for.
+    The cluster executes the call automatically once it is approved. Use `client.decisions.wait(error.request)` to wait
+    for that.
+
+    - `request`: the id of the change request, such as `rq-17`.
+    - `waits_for`: the required approvals, such as `("1 of finance",)`.
+    - `thing`: the affected resource, such as `workflow payout`.
+    - `until`: the time at which the request expires.
+    - `send_again`: you must resend the call after approval. The cluster did not store it, because it contains a secret
+      or targets a single node.
+    - `not_urgent`: the reason why a requested urgent override was refused.
     """
 
     def __init__(self, held: Mapping[str, Any], *, not_urgent: str = "") -> None:
@@ -43,7 +51,10 @@ class WaitsForAgreement(ClientError):
 
 
 class ApiError(ClientError):
-    """The node refused. `code` is stable; `what_to_do` says what to do; `problems` name places."""
+    """Raised if the node rejects a request.
+
+    `code` is a stable error code, `what_to_do` suggests a fix, and `problems` locates each invalid value.
+    """
 
     def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
         self.status = status
@@ -54,18 +65,20 @@ class ApiError(ClientError):
         self.problems: list[Mapping[str, Any]] = list(problem.get("problems", ()))
         self.request_id: str = str(problem.get("request_id", ""))
         self.retry_after_s: float | None = problem.get("retry_after_s")
-        self.limit: str | None = problem.get("limit")  # that was met, of a 429
-        self.position: int | None = problem.get("position")  # in a wrong expression, from 0
-        self.last_event: int | None = problem.get("last_event")  # where a later one was asked for
-        self.region, self.elsewhere = parse_failover_hint(
-            problem
-        )  # of a region that is cut off: who takes changes
-        ClientError.__init__(self, f"{self.code}: {self.detail or self.title}")  # MutationWaits has two bases
+        self.limit: str | None = problem.get("limit")  # the limit that a 429 hit
+        self.position: int | None = problem.get("position")  # zero-based offset in an invalid expression
+        self.last_event: int | None = problem.get("last_event")  # set if a later event was requested
+        self.region, self.elsewhere = parse_failover_hint(problem)  # failover hint of a cut-off region
+        # `MutationWaits` has two bases
+        ClientError.__init__(self, f"{self.code}: {self.detail or self.title}")
 
 
 class NotRecorded(ApiError):
-    """The recording of the execution does not reach this event. `last_event` is the last that it does reach, 0 where
-    there is none; `exact_until` the first that is computed otherwise than it happened, if that is why."""
+    """Raised if the recording of an execution does not cover the requested event.
+
+    `last_event` is the last event that it covers, or 0. If the cause is that the replay diverged from the history,
+    `exact_until` is the first event that differs.
+    """
 
     def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
         super().__init__(status, problem)

@@ -1,4 +1,4 @@
-"""Files in values: `bytes` that may know their type and name, and how JSON shows them."""
+"""The `File` type for binary inputs and results, and its JSON encoding."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from typing import Any
 
 
 class File(bytes):
-    """Bytes with their MIME type and the file's name, None where they are not known. Plain `bytes` do wherever a file
-    is taken."""
+    """Bytes with an optional MIME type and file name. Plain `bytes` are accepted wherever a file is."""
 
     type: str | None
     name: str | None
@@ -24,12 +23,12 @@ class File(bytes):
 
 
 def to_json(value: Any, *, ascii_only: bool = False) -> str:
-    """As `json.dumps`, with files as `{"$bytes": …}`. Raises ValueError for numbers that JSON has not."""
+    """Encode a value as JSON, with files as `{"$bytes": …}`. NaN and infinity raise `ValueError`."""
     return json.dumps(value, ensure_ascii=ascii_only, allow_nan=False, default=in_json)
 
 
 def in_json(value: Any) -> dict[str, str]:
-    """What JSON has for bytes: the `default` of `json.dumps`."""
+    """Return the JSON object that represents bytes. Use this as the `default` of `json.dumps`."""
     if not isinstance(value, bytes | bytearray | memoryview):
         raise TypeError(f"a value of type {type(value).__name__} has no form in JSON")
     labels = {key: label for key in ("type", "name") if (label := getattr(value, key, None)) is not None}
@@ -37,7 +36,7 @@ def in_json(value: Any) -> dict[str, str]:
 
 
 def from_json(content: str | bytes) -> Any:
-    """As `json.loads`, with a File for each `{"$bytes": …}`."""
+    """Decode JSON, and convert each `{"$bytes": …}` object to a `File`."""
     marker = b'"$bytes"' if isinstance(content, bytes) else '"$bytes"'
     return json.loads(content, object_hook=_decode_file if marker in content else None)  # type: ignore[operator]
 

@@ -1,4 +1,4 @@
-"""What a node answers about executions and workflows, as frozen dataclasses; and the errors that carry one."""
+"""Frozen dataclasses for executions and workflows, and the exceptions that carry an execution."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class ExecutionError:
-    """Why an execution failed; `node` is the id of the step.
+    """The error that made an execution fail. `node` is the id of the step.
 
-    In a loop `place` says for which item, from 0 (`share[137]`), `item` how that begins, and `path` has its place in
-    each loop around.
+    Inside a loop, `place` names the item by its zero-based index (`share[137]`), and `item` is the start of its value.
+    `path` holds the index in each enclosing loop.
     """
 
     code: str
@@ -34,7 +34,7 @@ class ExecutionError:
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """What attempts have used, summed; of memory the highest."""
+    """The resource usage of attempts. Memory is the peak, and the other values are sums."""
 
     wall_s: float
     cpu_s: float
@@ -42,7 +42,7 @@ class Usage:
     bytes_in: int
     bytes_out: int
     calls: int
-    meters: Mapping[str, float] = field(default_factory=dict, hash=False)  # what steps have told `ctx.meter`
+    meters: Mapping[str, float] = field(default_factory=dict, hash=False)  # reported through `ctx.meter`
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class Step:
     error: ExecutionError | None = None
     waits_for: str | None = None
     usage: Usage | None = None
-    child: str | None = None  # the execution that it has started; only in a moment
+    child: str | None = None  # id of its child execution; set only by time travel
     in_doubt: bool = False  # it is a write that may have taken effect, although it has no result
 
 
@@ -78,7 +78,7 @@ class Write:
 
 @dataclass(frozen=True, slots=True)
 class ExpectedTime:
-    """80 of 100 come between these two times, by those of earlier ones."""
+    """An 80% prediction interval for a point in time, based on earlier executions."""
 
     earliest: str
     latest: str
@@ -107,21 +107,22 @@ class Execution:
     parent: str | None = None
     usage: Usage | None = None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-    inputs: Any = None  # where they were asked for
-    workflow_label: str | None = None  # by which it was started
-    expected_end: ExpectedTime | None = None  # of one under way that is read, where enough is known
-    waited_for_regions_s: float | None = None  # None: it has not waited for another region
+    inputs: Any = None  # set only if requested
+    workflow_label: str | None = None  # the label that it was started with
+    # ETA; set when a running execution is fetched and there is enough history
+    expected_end: ExpectedTime | None = None
+    waited_for_regions_s: float | None = None  # None if it has not waited for another region
     duration_s: float | None = None  # from `created_at` to `finished_at`; None until the end
 
     @property
     def is_terminal(self) -> bool:
-        """Whether it has ended."""
+        """Whether the execution has ended."""
         return self.status in TERMINAL
 
 
 @dataclass(frozen=True, slots=True)
 class ExecutionSummary:
-    """A line of a list."""
+    """An entry in a list of executions."""
 
     id: str
     workflow_id: str
@@ -138,7 +139,7 @@ class ExecutionSummary:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Newest first; `cursor` continues, None at the end."""
+    """A page of executions, newest first. `cursor` fetches the next page, and is None on the last one."""
 
     executions: tuple[ExecutionSummary, ...]
     cursor: str | None
@@ -146,7 +147,7 @@ class Page:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One line of an execution's history; `seq` counts from 1."""
+    """An event in an execution's history. `seq` starts at 1."""
 
     seq: int
     time: str
@@ -159,7 +160,7 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class BrokenCaller:
-    """A workflow's step, or a schedule. `certain`: it lacks a required input."""
+    """A step or schedule that a version change may break. `certain` means that it lacks a required input."""
 
     caller: str
     workflow_id: str | None
@@ -170,7 +171,7 @@ class BrokenCaller:
 
 @dataclass(frozen=True, slots=True)
 class Compatibility:
-    """Inputs that another version requires or has no more, and whom that breaks."""
+    """The inputs that another version newly requires or has removed, and the callers that this breaks."""
 
     required: tuple[str, ...] = ()
     gone: tuple[str, ...] = ()
@@ -180,7 +181,7 @@ class Compatibility:
 
 @dataclass(frozen=True, slots=True)
 class Workflow:
-    """A registered workflow; `payload` only when one was asked for."""
+    """A registered workflow. `payload` holds the definition, and is not set in lists."""
 
     id: str
     version: int
@@ -191,20 +192,21 @@ class Workflow:
     steps_total: int
     payload: Any = None
     signers: tuple[str, ...] = ()
-    # Where it stands among the other versions is no part of what it is.
+    # The fields below describe the status of the version, not its identity, so comparisons ignore them.
     labels: tuple[str, ...] = field(default=(), compare=False)
     turned_back: bool = field(default=False, compare=False)
     live_version: int | None = field(default=None, compare=False)
-    newest_version: int | None = field(default=None, compare=False)  # None: the cluster knows no labels
+    newest_version: int | None = field(default=None, compare=False)  # None if labels are unsupported
     releasing_version: int | None = field(default=None, compare=False)
     applied_version: int | None = field(default=None, compare=False)
-    compatibility: Compatibility | None = field(default=None, compare=False)  # of a registration
-    packages: Mapping[str, str] = field(default_factory=dict, compare=False)  # their versions; not in lists
-    warnings: tuple[str, ...] = field(default=(), compare=False)  # of a registration
+    compatibility: Compatibility | None = field(default=None, compare=False)  # set by a registration
+    # package versions; not set in lists
+    packages: Mapping[str, str] = field(default_factory=dict, compare=False)
+    warnings: tuple[str, ...] = field(default=(), compare=False)  # set by a registration
 
 
 class ExecutionFailed(ClientError):
-    """`run` ended in another way than `completed`; `execution` has the details."""
+    """Raised by `run` if the execution does not end as `completed`. `execution` has the details."""
 
     def __init__(self, execution: Execution) -> None:
         error = execution.error
@@ -216,7 +218,7 @@ class ExecutionFailed(ClientError):
 
 
 class WaitTimeout(ClientError):
-    """The execution has not ended within the time to wait; it goes on. `execution` is its last state."""
+    """Raised if the execution does not end in time. It keeps running, and `execution` is its last state."""
 
     def __init__(self, execution: Execution, timeout_s: float) -> None:
         super().__init__(f"execution {execution.id} is {execution.status} after {timeout_s:g} s; it goes on")
@@ -224,7 +226,7 @@ class WaitTimeout(ClientError):
 
 
 def parse_dataclass(kind: type[T], item: Mapping[str, Any]) -> T:
-    """The dataclass from an object; fields of a newer server are left out."""
+    """Build a dataclass from a JSON object, ignoring fields that a newer server adds."""
     names = kind.__dataclass_fields__  # type: ignore[attr-defined]
     return kind(**{name: value for name, value in item.items() if name in names})
 
@@ -237,7 +239,7 @@ def parse_writes(item: Mapping[str, Any]) -> tuple[Write, ...]:
 
 
 def parse_execution(item: Mapping[str, Any]) -> Execution:
-    """From the object that the API sent."""
+    """Build an `Execution` from its JSON object."""
     steps = item.get("steps")
     changed = {
         **item,
@@ -251,17 +253,17 @@ def parse_execution(item: Mapping[str, Any]) -> Execution:
 
 
 def parse_expected_time(item: Mapping[str, Any] | None) -> ExpectedTime | None:
-    """From the object that the API sent, if any."""
+    """Build an `ExpectedTime` from its JSON object, if there is one."""
     return None if item is None else parse_dataclass(ExpectedTime, item)
 
 
 def parse_event(item: Mapping[str, Any]) -> Event:
-    """From the object that the API sent."""
+    """Build an `Event` from its JSON object."""
     return parse_dataclass(Event, {**item, "path": tuple(item.get("path", ()))})
 
 
 def parse_workflow(item: Mapping[str, Any]) -> Workflow:
-    """From the object that the API sent."""
+    """Build a `Workflow` from its JSON object."""
     found = item.get("compatibility")
     changed = {
         **item,
@@ -275,7 +277,7 @@ def parse_workflow(item: Mapping[str, Any]) -> Workflow:
 
 
 def parse_compatibility(item: Mapping[str, Any]) -> Compatibility:
-    """From the object that the API sent."""
+    """Build a `Compatibility` from its JSON object."""
     callers = tuple(parse_dataclass(BrokenCaller, each) for each in item["callers"])
     return Compatibility(tuple(item["required"]), tuple(item["gone"]), callers, item["hidden_callers"])
 

@@ -1,4 +1,4 @@
-"""Step types of your own: a Python function that workflows use as a step.
+"""Custom step types: Python functions that workflows use as steps.
 
     from thaiyyal import StepContext, step_type
 
@@ -7,24 +7,25 @@
         ctx.log("resizing", width=width)
         return {"path": shrink(image["path"], width)}
 
-A workflow node `{"id": "small", "type": "resize_image", "data": {"width": 320}}` then runs it, once a node was started
-with `--load my_module`. **What the function receives**, by its parameters:
+On a node that was started with `--load my_module`, the step `{"id": "small", "type": "resize_image", "data": {"width":
+320}}` runs this function. Its parameters are filled as follows:
 
-- the first positional parameter: the step's first input; `*others` after it: the further inputs. Named `inputs`, it
-  receives the list of all inputs instead. Where no edge leads to the step it is a field of `data` as the others are:
-  the one with its name, else its default, else None (for `inputs` an empty list);
-- `ctx`: a `StepContext` (ids, idempotency key, heartbeat, log, meter);
-- every other parameter: the field of the node's `data` with that name; without a default the field must be there;
-  `**fields`: all fields of `data` that no parameter names.
+- The first positional parameter gets the step's first input, and `*others` after it gets the remaining inputs. If it is
+  named `inputs`, it gets the list of all inputs instead.
+- If no edge leads to the step, the first parameter gets the `data` field of the same name. Failing that, it gets its
+  default or None, or an empty list for `inputs`.
+- `ctx` gets a `StepContext`, with ids, the idempotency key, heartbeats, logging and metering.
+- Every other parameter gets the `data` field of the same name, which is required unless the parameter has a default.
+  `**fields` gets all remaining fields.
 
-Values are plain Python, as the json module reads them: a number without a fraction is an int, any other a float. Files
-are `bytes` (a `thaiyyal.File`, with `type` and `name`). What the function returns is the step's result: None, bool,
-numbers, str, bytes, lists, dicts with str keys, aware datetimes.
+Values are plain Python objects, as the `json` module reads them. Whole numbers are `int`, and other numbers are
+`float`. Files are `thaiyyal.File`, which is `bytes` with a `type` and a `name`. The return value is the step's result.
+It may consist of None, booleans, numbers, strings, bytes, lists, dicts with string keys, and timezone-aware datetimes.
 
-`async def` functions run many at once in a runner; plain functions run one at a time. An exception fails the attempt
-(`StepFailed` says whether another attempt makes sense).
+A runner runs `async def` functions concurrently, and plain functions one at a time. An exception fails the attempt.
+Raise `StepFailed` to control retries.
 
-Nothing here imports the rest of Thaiyyal: a module with step types can be imported and tested anywhere.
+This module does not import the rest of Thaiyyal, so step types can be imported and tested anywhere.
 """
 
 from __future__ import annotations
@@ -51,9 +52,9 @@ _F = TypeVar("_F", bound=Callable[..., Any])
 
 
 class StepFailed(Exception):
-    """Raise it in a step to say how the attempt failed.
+    """Raised by a step to describe why its attempt failed.
 
-    `code` is what retry rules match on; `retryable=False` ends the step at once, whatever its retry policy says.
+    Retry rules match on `code`. `retryable=False` fails the step immediately, regardless of its retry policy.
     `retry_after_s` is the minimum delay before the next attempt, such as the `Retry-After` of a rate limit. It does not
     add attempts, so the step still needs a retry policy.
     """
@@ -88,7 +89,7 @@ class StepFailed(Exception):
 
 
 class StepContext(Protocol):
-    """What a step may know and do beside its inputs. Valid until the function returns."""
+    """The information and services that are available to a step. It is valid until the function returns."""
 
     @property
     def execution_id(self) -> str: ...
@@ -98,22 +99,22 @@ class StepContext(Protocol):
 
     @property
     def attempt(self) -> int:
-        """Which try this is, from 1."""
+        """The number of this attempt, starting at 1."""
         ...
 
     @property
     def idempotency_key(self) -> str:
-        """The same for every attempt of this step: send it along with what must happen only once."""
+        """A key that all attempts of this step share. Send it with requests that must take effect only once."""
         ...
 
     @property
     def traceparent(self) -> str:
-        """The W3C header of this name for requests that the step makes; "" when the execution is not traced."""
+        """The W3C `traceparent` header for outgoing requests. It is empty if the execution is not traced."""
         ...
 
     @property
     def tracestate(self) -> str:
-        """The header that goes with it: what the caller's tracing system wants to be passed on; "" for nothing."""
+        """The W3C `tracestate` header to pass on from the caller. It is empty if there is none."""
         ...
 
     @property
@@ -123,12 +124,12 @@ class StepContext(Protocol):
 
     @property
     def data(self) -> Mapping[str, Any]:
-        """All fields of the node's `data`."""
+        """All fields of the step's `data`."""
         ...
 
     @property
     def heartbeat_details(self) -> Any:
-        """What the previous attempt last gave to `heartbeat`, None if nothing."""
+        """The last `details` that the previous attempt passed to `heartbeat`, or None."""
         ...
 
     @property
@@ -145,55 +146,60 @@ class StepContext(Protocol):
         ...
 
     def heartbeat(self, details: Any = None) -> None:
-        """Report progress: feeds the heartbeat timeout, and `details` reach the next attempt if this one fails."""
+        """Report progress and reset the heartbeat timeout. If this attempt fails, the next one gets `details`."""
         ...
 
     def log(self, message: str, /, **fields: Any) -> None:
-        """A log line with the ids of this attempt. `print` works too."""
+        """Write a log line with the ids of this attempt. `print` works too."""
         ...
 
     def meter(self, name: str, amount: float) -> None:
-        """Tell what the step has bought elsewhere: `ctx.meter("llm_tokens", 1834)`. The price list says what that
-        costs.
+        """Record external usage for cost reports, such as `ctx.meter("llm_tokens", 1834)`.
 
-        Amounts are summed by name, also when the step then fails. Raises StepFailed for a ninth name in one attempt, a
-        name that is not up to 40 small letters, digits and _, and an amount below 0 or a sum above 10^15.
+        The price list sets the cost of each meter. Amounts are summed by name, even if the step later fails.
+
+        An attempt may use eight names, each with up to 40 lowercase letters, digits and underscores. Amounts must not
+        be negative, or add up to more than 10^15. Otherwise, this raises `StepFailed`.
         """
         ...
 
     def secret(self, name: str, /) -> Any:
-        """A secret of the tenant: a text, or a dict where a linked one has fields. Waits while its store is away.
+        """Return a secret of the tenant as a string, or as a dict for a linked secret with fields.
 
-        Raises StepFailed where there is none, or the access rules or its store keep it from this step.
+        This waits while an external store is unavailable. It raises `StepFailed` if the secret does not exist, or if
+        the access policy or the store denies it to this step.
         """
         ...
 
     async def asecret(self, name: str, /) -> Any:
-        """The same for an `async def` function: the other steps of its runner go on while it waits."""
+        """Return a secret like `secret`, without blocking the runner's other `async def` steps."""
         ...
 
     def token(self, audience: str, /) -> str:
-        """A JWT that tells this audience which step asks, good for five minutes at most (a JWT-SVID of SPIFFE).
+        """Return a JWT (a SPIFFE JWT-SVID) that identifies this step to `audience` for up to five minutes.
 
-        Raises StepFailed unless an access rule permits `identity` for the audience.
+        Raises `StepFailed` unless an access rule permits `identity` for the audience.
         """
         ...
 
     async def atoken(self, audience: str, /) -> str:
-        """The same for an `async def` function."""
+        """The async version of `token`."""
         ...
 
     def certificate(self) -> StepCertificate:
-        """The same name for mutual TLS (an X.509-SVID). Rules know it as the audience `thaiyyal:certificate`."""
+        """Return a certificate (an X.509-SVID) that identifies this step in mutual TLS.
+
+        Access rules treat this as the audience `thaiyyal:certificate`.
+        """
         ...
 
     async def acertificate(self) -> StepCertificate:
-        """The same for an `async def` function."""
+        """The async version of `certificate`."""
         ...
 
 
 class StepTypeError(Exception):
-    """A step type is declared wrongly; the text names the function and what to change."""
+    """Raised for an invalid step type declaration. The message names the function and the fix."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,10 +215,10 @@ class UserStepType:
     takes_context: bool
     fields_required: tuple[str, ...]
     fields_optional: tuple[str, ...]
-    takes_fields: bool  # `**fields`: whatever no parameter names
+    takes_fields: bool  # `**fields`: the fields that no parameter names
     description: str = field(default="", compare=False)
     input_field: str = (
-        ""  # the field of `data` that stands in for an input where no edge leads; "": none does
+        ""  # the `data` field, if any, that supplies the input when the step has no incoming edge
     )
     input_optional: bool = False  # the first parameter has a default
     repeatable: bool = False
@@ -222,16 +228,16 @@ class UserStepType:
         return self.fields_required + self.fields_optional
 
     def missing_fields(self, data: Mapping[str, Any]) -> list[str]:
-        """Fields that the function cannot do without and that `data` lacks: for validation, before anything runs."""
+        """Return the required fields that `data` lacks. Validation uses this before anything runs."""
         return [name for name in self.fields_required if name not in data]
 
     def call(self, inputs: Sequence[Any], data: Mapping[str, Any], ctx: StepContext | None) -> Any:
-        """Call the function. For an `async def` function the answer is the awaitable; exceptions pass through.
+        """Call the function, and return its result, or the awaitable of an `async def` function.
 
-        Raises StepFailed (not retryable) when `data` lacks a required field.
+        Exceptions propagate. Raises a non-retryable `StepFailed` if `data` lacks a required field.
         """
         takes_one = self.takes_input == "first" and not self.takes_others
-        if takes_one and inputs and not data and not self.fields_required:  # the common case, kept short
+        if takes_one and inputs and not data and not self.fields_required:  # fast path
             return self.function(inputs[0], ctx=ctx) if self.takes_context else self.function(inputs[0])
         missing = self.missing_fields(data)
         if missing:
@@ -272,7 +278,7 @@ _registered: dict[str, UserStepType] = {}
 
 
 def registered() -> Mapping[str, UserStepType]:
-    """All step types that imported modules have registered, by name; a live read-only view."""
+    """Return a live, read-only view of the registered step types, by name."""
     return MappingProxyType(_registered)
 
 
@@ -283,14 +289,14 @@ def step_type(
     name: str | None = None, /, *, effect: Effect = "write", repeatable: bool = False
 ) -> Callable[[_F], _F]: ...
 def step_type(name: Any = None, /, *, effect: Effect = "write", repeatable: bool = False) -> Any:
-    """Register the decorated function as a step type; without a name, the function's own is taken.
+    """Register the decorated function as a step type. The name defaults to the function's name.
 
-    `effect` says what may happen when a runner is lost in the middle: `pure` (nothing outside changes) and `read` steps
-    are simply run again, a `write` step only if its retry policy allows another attempt, or if it is `repeatable`: the
-    other side recognises `ctx.idempotency_key`, and does nothing twice.
+    `effect` decides what happens if a runner is lost during the step. `pure` steps (no side effects) and `read` steps
+    are run again. A `write` step is run again only if its retry policy allows another attempt, or if it is
+    `repeatable`. Set `repeatable` if the target system deduplicates by `ctx.idempotency_key`.
 
-    Raises StepTypeError for a bad name, a name that another function has, or a signature that cannot be filled. The
-    function itself is returned unchanged, so it can be called and tested directly.
+    Raises `StepTypeError` for an invalid or duplicate name, or for an unsupported signature. The function is returned
+    unchanged, so you can call and test it directly.
     """
     if callable(name):
         return step_type()(name)
@@ -314,7 +320,7 @@ def step_type(name: Any = None, /, *, effect: Effect = "write", repeatable: bool
 def describe(
     function: Callable[..., Any], *, name: str, effect: Effect = "write", repeatable: bool = False
 ) -> UserStepType:
-    """How `function` is called as a step; the pure part of `step_type`, registers nothing."""
+    """Work out from its signature how `function` is called as a step, without registering it."""
     if not isinstance(name, str) or not NAME_PATTERN.match(name):
         raise StepTypeError(
             f"{name!r} is no name for a step type: lower-case letters, digits, `_`, `-` and `.`, "
@@ -357,7 +363,7 @@ def describe(
             f"step type {name}: {clash} stands between the input and `*others`; put it after them"
         )
     if input_field.startswith("_") or (takes_fields and _is_first_positional_only(function)):
-        input_field = ""  # not looked at; or a field of this name goes to `**fields`
+        input_field = ""  # the input is unused, or a field of this name goes to `**fields`
     return UserStepType(
         name=name,
         effect=effect,
@@ -377,7 +383,7 @@ def describe(
 
 
 def _is_first_positional_only(function: Callable[..., Any]) -> bool:
-    """Whether the first parameter stands before a `/`: then `**fields` may hold its name too."""
+    """Return whether the first parameter is positional-only, in which case `**fields` may contain its name."""
     first = next(iter(inspect.signature(function).parameters.values()))
     return first.kind is first.POSITIONAL_ONLY
 

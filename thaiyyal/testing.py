@@ -1,9 +1,11 @@
-"""Tests of a step package that need no node. Its code is called as a host calls it.
+"""Helpers that test a step package without a node.
 
-async with opened(Acme(host="localhost", token="…")) as acme:
-    assert await run_step(close_ticket, ticket="T-1", connection=acme) == {"id": "T-1", "state": "done"}
-    async with reading(tickets, project="shop", connection=acme) as changes:
-        first, second = await changes.take(2)
+They call the package's code in the same way as a package host.
+
+    async with opened(Acme(host="localhost", token="…")) as acme:
+        assert await run_step(close_ticket, ticket="T-1", connection=acme) == {"id": "T-1", "state": "done"}
+        async with reading(tickets, project="shop", connection=acme) as changes:
+            first, second = await changes.take(2)
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ _C = TypeVar("_C", bound=Connection)
 
 @dataclass(kw_only=True)
 class Context:
-    """A `StepContext` that gives what it is made with, and keeps `lines`, `heartbeats` and `meters`."""
+    """A fake `StepContext` with preset values. It records log `lines`, `heartbeats` and `meters`."""
 
     execution_id: str = "test"
     step_id: str = "step"
@@ -105,7 +107,10 @@ class _AllowlistGuard:
 
 @asynccontextmanager
 async def opened(connection: _C, *, allowed: Collection[str] | None = None) -> AsyncIterator[_C]:
-    """`allowed`: each `host:port` and folder that it may reach; None: all. Raises ConnectionFailed."""
+    """Open a connection for the duration of the block, or raise `ConnectionFailed`.
+
+    `allowed` lists each `host:port` and folder that it may reach. None allows everything.
+    """
     await open_guarded(connection, _AllowlistGuard(allowed))
     try:
         yield connection
@@ -121,7 +126,7 @@ async def run_step(
     ctx: Context | None = None,
     **fields: Any,
 ) -> Any:
-    """The result as later steps get it. Raises what the function raises."""
+    """Run a step function, and return its result as downstream steps would get it. Exceptions propagate."""
     declared = describe(function, name="tested")
     check_for_package(getattr(function, "__name__", "the step"), describe_step(declared))
     unknown = fields.keys() - {declared.input_field, *declared.fields_named}
@@ -135,8 +140,10 @@ async def run_step(
 
 
 class Reading:
-    """One call of a trigger. `position` and `behind` are the last that it has told, and `warnings` lists all of its
-    warnings."""
+    """A running trigger in a test.
+
+    `position` and `behind` are the last values that it reported, and `warnings` lists all of its warnings.
+    """
 
     def __init__(self, position: str | None) -> None:
         self.position = position
@@ -147,8 +154,11 @@ class Reading:
         self._received: asyncio.Queue[Event | Exception] = asyncio.Queue()
 
     async def take(self, count: int = 1, *, timeout_s: float = 30.0) -> list[Event]:
-        """The next events. Raises what the trigger raises, EOFError at its end, and TimeoutError, after which it goes
-        on."""
+        """Return the next `count` events.
+
+        This raises the trigger's exception if it fails, and `EOFError` if it ends. After a `TimeoutError`, the trigger
+        keeps running.
+        """
         before = len(self._taken)
         async with asyncio.timeout(timeout_s):
             for _ in range(count):
@@ -161,7 +171,7 @@ class Reading:
         return self._taken[before:]
 
     async def acknowledge(self) -> None:
-        """All that were taken, as a node does when their starts are durable."""
+        """Acknowledge all events taken so far, as a node does once their executions are durable."""
         taken, self._taken = self._taken, []
         await asyncio.gather(*filter(inspect.isawaitable, [each.ack() for each in taken if each.ack]))
 
@@ -194,7 +204,7 @@ async def reading(
     ctx: TriggerContext | None = None,
     **fields: Any,
 ) -> AsyncIterator[Reading]:
-    """Calls a trigger, and closes it at the end."""
+    """Run a trigger for the duration of the block."""
     events = call_trigger(
         function,
         _round_trip(fields),

@@ -1,0 +1,10 @@
+"""The `access`, `login` and `logout` commands. Start with commands/access.py, which manages API tokens.
+
+policies.py            `access rules`, `why`, `ask` and `grants`
+egress_log.py          `access reach`
+quotas.py              `access quota`
+reviews.py             `access review`
+signing_keys.py        `access keys`
+trusted_documents.py   `access documents`
+workload_identity.py   `access identity`
+"""

@@ -1,4 +1,4 @@
-"""What steps have used (`access reach`), and what `access rules plan` says of it."""
+"""The `access reach` command, which shows what steps have accessed, and the step part of `access rules plan`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ from thaiyyal.client import ApiError, Client
 @node_option
 @json_option
 def reach(workflow: str | None, since: float, by_step: bool, addresses: list[str], as_json: bool) -> None:
-    """Print what steps have used, as rules to copy; what they were refused, as comments.
+    """Print what steps have accessed, as rules that you can copy.
+
+    Denied access appears as comments.
 
     \b
       thaiyyal-node access reach refund --since 7d >> shop.cedar
@@ -48,7 +50,7 @@ def reach(workflow: str | None, since: float, by_step: bool, addresses: list[str
 
 
 async def fetch_step_plan(client: Client, text: str, days: float) -> Mapping[str, Any] | None:
-    """What these rules would do to steps. None: the cluster is of a release that does not know."""
+    """Return how the rules would affect steps, or None if the cluster is too old to evaluate that."""
     try:
         return await client.access.plan_reach(text, days=days)
     except ApiError as error:
@@ -58,7 +60,7 @@ async def fetch_step_plan(client: Client, text: str, days: float) -> Mapping[str
 
 
 def print_plan(plan: Mapping[str, Any]) -> None:
-    """Nothing where nothing changes for steps."""
+    """Print how the rules would affect steps, if at all."""
     if plan["changes"]:
         print_table(
             ("STEP", "DID", "TO", "WAS", "WOULD BE", "BY RULE", "TIMES", "LAST"),

@@ -1,4 +1,4 @@
-"""Finer rights than roles (`access rules`, `access why`), and roles for a time (`access ask`, `access grants`)."""
+"""Commands for policies (`access rules`, `access why`) and temporary grants (`access ask`, `access grants`)."""
 
 from __future__ import annotations
 
@@ -62,7 +62,10 @@ def show_command(everywhere: bool, built_in: bool, addresses: list[str], as_json
 @node_option
 @json_option
 def plan_command(file: str, days: float, addresses: list[str], as_json: bool) -> None:
-    """Show what the rules of FILE would have decided otherwise of late, for people and for steps."""
+    """Show which recent access decisions the rules in FILE would change.
+
+    The comparison covers both users and steps.
+    """
     text = read_text(file)
     found = call_node(addresses, lambda client: client.access.plan_rules(text, days=days))
     steps = call_node(addresses, lambda client: fetch_step_plan(client, text, days))
@@ -96,7 +99,7 @@ def plan_command(file: str, days: float, addresses: list[str], as_json: bool) ->
     if found["without_groups"]:
         people = "1 person" if found["without_groups"] == 1 else f"{found['without_groups']} people"
         note(f"of {people} the groups are not known: they were judged as if in none")
-    _print_notes(found, exclude=() if steps is None else (SANDBOX_NOTE,))  # the plan says that better
+    _print_notes(found, exclude=() if steps is None else (SANDBOX_NOTE,))  # The plan explains this better.
     if steps is not None:
         print_plan(steps)
 
@@ -214,13 +217,15 @@ def why(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Say whether somebody, or a step, may do that, and why. Without WHO it is about you.
+    """Explain whether a user or a step has a permission, and why.
+
+    Without WHO, the command checks your own access.
 
     \b
       thaiyyal-node access why ci workflows:write payout
       thaiyyal-node access why refund/pay_out connect api.bank.example:443
 
-    A step may be asked about `connect HOST:PORT`, `secret NAME`, `use CONNECTION`, `identity AUDIENCE` and
+    For a step, you can check `connect HOST:PORT`, `secret NAME`, `use CONNECTION`, `identity AUDIENCE` and
     `write FOLDER`.
     """
     if not STEP_RESOURCE_TYPES.keys().isdisjoint(question[:2]) and set(PERMISSIONS).isdisjoint(question[:2]):
@@ -293,7 +298,7 @@ def _why_step(step: str, action: str, thing: str, *, addresses: list[str], as_js
 
 
 def describe_step_authorization(found: Mapping[str, Any]) -> str:
-    """An answer about what a step may do, as a sentence."""
+    """Format an authorization decision about a step as a sentence."""
     if found["problem"]:
         return f"no: a rule cannot be evaluated ({found['problem']})"
     is_yes, rules = found["answer"] == "yes", found["rules"]
@@ -303,7 +308,7 @@ def describe_step_authorization(found: Mapping[str, Any]) -> str:
 
 
 def _parse_why_arguments(words: tuple[str, ...]) -> tuple[str | None, str, str | None]:
-    """(who, permission, workflow)"""
+    """Split the arguments of `access why` into (who, permission, workflow)."""
     index = next((index for index, word in enumerate(words) if word in PERMISSIONS), None)
     if index is None or index > 1 or len(words) > index + 2:
         listed = ", ".join(PERMISSIONS)
@@ -314,7 +319,7 @@ def _parse_why_arguments(words: tuple[str, ...]) -> tuple[str | None, str, str |
 
 
 def describe_authorization(found: Mapping[str, Any], tenant: str) -> str:
-    """An answer about rights, as a sentence."""
+    """Format an authorization decision about a user or token as a sentence."""
     if found["problem"]:
         return f"no: a rule cannot be evaluated ({found['problem']})"
     if found["answer"] == "no":
@@ -345,7 +350,11 @@ _BUILT_IN = re.compile(rf"role ({'|'.join(ROLE_NAMES)})( for all)?")
 
 
 def _permission_sources(found: Mapping[str, Any], tenant: str) -> list[str]:
-    """Rules that are built in are named for the least role that may: people know the one that they have."""
+    """Return the role, grants and rules that permit the action.
+
+    A built-in rule is named after the lowest role that has the permission. Users know their own role, so that is shown
+    instead.
+    """
     names = found.get("permitted_by") or (found["rules"] if found["answer"] == "yes" else ())
     built_in = next(filter(None, map(_BUILT_IN.fullmatch, names)), None)
     own = [format_policy_names([name]) for name in names if not _BUILT_IN.fullmatch(name)]
@@ -357,7 +366,7 @@ def _permission_sources(found: Mapping[str, Any], tenant: str) -> list[str]:
 
 
 def _describe_grants(found: Mapping[str, Any], least: str) -> list[str]:
-    """Those that give this role, or a higher one."""
+    """Describe the temporary grants that give the role `least` or a higher one."""
     enough = ROLE_NAMES[ROLE_NAMES.index(least) :] if least in ROLE_NAMES else ROLE_NAMES
     return [
         f"grant {each['id']} until {local_time_text(each['until'])}"
@@ -386,7 +395,10 @@ def ask_role(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Ask for a role for a time. An admin has to agree; who is one has it at once, for others too."""
+    """Request a temporary role.
+
+    An admin must approve the request. An admin's own request takes effect immediately, even if it is for someone else.
+    """
     made = call_node(
         addresses,
         lambda client: client.access.grant(role, reason=reason, for_s=for_s, who=who, workflows=workflows),
@@ -406,7 +418,7 @@ def ask_role(
 @node_option
 @json_option
 def grants(addresses: list[str], as_json: bool) -> None:
-    """List the roles that somebody has for a time."""
+    """List temporary role grants."""
     found = call_node(addresses, lambda client: client.access.grants())
     if as_json:
         print_json([dict(each) for each in found])

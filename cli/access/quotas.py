@@ -1,4 +1,4 @@
-"""`access quota`: what tenants may have at once, and their shares."""
+"""The `access quota` command, which shows and sets the quotas and fair-share weights of tenants."""
 
 from __future__ import annotations
 
@@ -31,15 +31,14 @@ _RESOURCE_COLUMNS: Final[_Columns] = {
 }
 
 
-class _Limit(click.ParamType):  # type: ignore[type-arg]  # older releases of click know of none
-    """An amount, or `none`."""
+class _Limit(click.ParamType):  # type: ignore[type-arg]  # not generic in older click releases
+    """An option type that accepts an amount or `none`."""
 
     def __init__(self, name: str, parse: Callable[[str], float]) -> None:
         self.name = name
         self._parse = parse
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float | str:
-        """As click."""
         try:
             return _NONE if value == _NONE else self._parse(value)
         except SizeInvalid as error:
@@ -86,10 +85,11 @@ def _parse_share(written: str) -> float:
 @node_option
 @json_option
 def quota(tenant: str | None, nothing: bool, addresses: list[str], as_json: bool, **limits: Any) -> None:
-    """Show what tenants may have at once, or set it for one.
+    """Show tenant quotas, or set the quotas of one tenant.
 
-    --executions, --tasks, --bytes and --payload-bytes are set together: with one of them, those that are not given are
-    as for every tenant. Each of --cpu, --memory and --share stays until it is given again; `none` takes it away.
+    --executions, --tasks, --bytes and --payload-bytes are set as a group: if you give one, those that you omit return
+    to the default for all tenants. --cpu, --memory and --share each keep their value until you set them again; `none`
+    removes the value.
     """
     given = {name: None if limit == _NONE else limit for name, limit in limits.items() if limit is not None}
     if given and nothing:
@@ -112,13 +112,13 @@ def quota(tenant: str | None, nothing: bool, addresses: list[str], as_json: bool
 
 
 async def _set(client: Client, tenant: str, given: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Without any that is given, all are taken away."""
+    """Set the given quotas, or remove all of the tenant's quotas if `given` is empty."""
     try:
         return await client.access.set_quota(
             tenant, **(given or dict.fromkeys([*_ADMISSION_COLUMNS, *_RESOURCE_COLUMNS]))
         )
     except ApiError as refusal:
-        if refusal.code != "unknown_field":  # that is a node of an earlier release
+        if refusal.code != "unknown_field":  # Older nodes respond with this code.
             raise
         if given:
             refusal.what_to_do = "--cpu, --memory and --share need feature level 14: upgrade all nodes first"

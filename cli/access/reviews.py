@@ -1,4 +1,4 @@
-"""`access review`: who may do what, and for each the question: keep it, or take it away?"""
+"""The `access review` command, which lists everyone's access and asks whether to keep or revoke it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Entry = Mapping[str, Any]
 _KEEP, _REVOKE, _UNDECIDED = "keep", "take-away", "?"
 _FILE_BYTES_MAX: Final = 16 * 1024 * 1024
 _LINE_CHARS_MAX: Final = 2_000
-"""Of a line, in which its id is looked for."""
+"""The number of characters of a form line that are searched for an id."""
 _HEAD: Final = re.compile(r"#\s*Tenant (\S+)\.\s")
 _ANSWER: Final = re.compile(r"(?:(keep)|take[- ]away)\s+(?!#)(\S.*)", re.IGNORECASE)
 _QUOTED: Final = re.compile(r'("(?:[^"\\]|\\["\\])*")(?:\s+#.*)?')
@@ -67,10 +67,11 @@ def review(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """List who may do what, with the last use, and ask for each: keep it, or take it away?
+    """Review who has access, and keep or revoke each entry.
 
-    It has the tenant's tokens, roles for a time, people and signers. What is taken away is gone at once. Each answer is
-    in the audit log, and evidence in `thaiyyal-node compliance report`.
+    The review covers the tenant's tokens, temporary grants, users and signers, and shows when each was last used.
+    Revocation takes effect immediately. Each decision is recorded in the audit log and appears as evidence in
+    `thaiyyal-node compliance report`.
     """
     is_answered = bool(keep or take_away or answers)
     if is_answered + form + only_lists > 1:
@@ -171,7 +172,7 @@ def _print(entries: Iterable[Entry]) -> None:
 
 
 def _prompt_for_decisions(entries: Sequence[Entry]) -> dict[str, str]:
-    """Answers by id. Nothing has happened until they are sent."""
+    """Prompt for a decision on each entry, and return the decisions by id without sending them."""
     answers = {}
     for place, entry in enumerate(entries, 1):
         click.echo(one_line(f"{place}/{len(entries)}  {entry['id']}  {_describe_entry(entry)}"))
@@ -193,13 +194,13 @@ def _prompt_for_decisions(entries: Sequence[Entry]) -> dict[str, str]:
 
 
 def _quote_id(id: str) -> str:
-    """In a form. A login may have any name."""
+    """Quote an id for the form if necessary, because a login name can contain any character."""
     return json.dumps(id, ensure_ascii=False) if "#" in id or id != id.strip() else id
 
 
 def _read_form(file: IO[bytes], tenant: str, entries: Iterable[Entry]) -> list[tuple[str, str]]:
-    """(answer, id) of a form. Raises exits.Stop."""
-    known: dict[str, list[str]] = {}  # an editor may compose letters otherwise
+    """Parse a completed form into (decision, id) pairs. Raises `exits.Stop` if it is invalid."""
+    known: dict[str, list[str]] = {}  # An editor may change the Unicode normalization.
     for entry in entries:
         known.setdefault(unicodedata.normalize("NFC", entry["id"]), []).append(entry["id"])
     found = []
@@ -225,7 +226,7 @@ def _read_form(file: IO[bytes], tenant: str, entries: Iterable[Entry]) -> list[t
 
 
 def _decode_form(file: IO[bytes]) -> str:
-    """PowerShell writes what is redirected as UTF-16."""
+    """Decode the form as UTF-8, or as UTF-16, which PowerShell uses for redirected output."""
     content = file.read(_FILE_BYTES_MAX + 1)
     if len(content) > _FILE_BYTES_MAX:
         raise exits.Stop(f"{file.name} has more than {_FILE_BYTES_MAX} bytes", exits.USAGE)
@@ -239,7 +240,7 @@ def _decode_form(file: IO[bytes]) -> str:
 
 
 def _candidate_ids(text: str, known: Mapping[str, list[str]]) -> list[str]:
-    """Those that it may mean, without the remark behind it; one at least."""
+    """Return the ids that `text` may refer to, ignoring a trailing comment. The list is never empty."""
     if (quoted := _QUOTED.fullmatch(text)) is not None:
         return [json.loads(quoted[1], strict=False)]
     prefixes = [text[: end.start()] for end in _ID_END.finditer(text)]
@@ -249,7 +250,10 @@ def _candidate_ids(text: str, known: Mapping[str, list[str]]) -> list[str]:
 
 
 def _resolve_decisions(chosen: Iterable[tuple[str, str]], entries: Iterable[Entry]) -> dict[str, str]:
-    """Answers by id; a token may be named as `access list` does. Raises exits.Stop before anything is sent."""
+    """Return the decisions by entry id. A token may be given by the id that `access list` shows.
+
+    Raises `exits.Stop` for invalid decisions, before anything is sent.
+    """
     known = {entry["id"] for entry in entries}
     answers: dict[str, str] = {}
     for answer, given in chosen:

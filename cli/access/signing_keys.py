@@ -1,4 +1,4 @@
-"""`access keys`: whose SSH keys sign workflows."""
+"""The `access keys` commands, which manage the SSH keys that may sign workflows."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from cli.ui.output import age_text, note, print_json, print_table
 from thaiyyal.api.access.signing import public_key_text
 
 _FILE_BYTES_MAX = 16_384
-"""Of a key or a signature: a node takes no more."""
+"""The largest key or signature that a node accepts."""
 
 keys = CommandGroup(help="Say whose SSH keys sign workflows; rules ask for them by context.signers.")
 
 
 def read_key_or_signature(path: str, text_of: Callable[[bytes], str]) -> str:
-    """A public key or a signature, `-` for standard input. Ends the command for what is none."""
-    if "PRIVATE KEY" in path or "\n" in path:  # an error would show it
+    """Read a public key or signature from a file, or standard input for `-`. Invalid content ends the command."""
+    if "PRIVATE KEY" in path or "\n" in path:  # A file error would print the key.
         raise exits.Stop("give the name of a file, not what is in it", exits.USAGE)
     try:
         return text_of(read_bytes(path, _FILE_BYTES_MAX))
@@ -38,7 +38,7 @@ def read_key_or_signature(path: str, text_of: Callable[[bytes], str]) -> str:
 @node_option
 @json_option
 def add_command(name: str, file: str, addresses: list[str], as_json: bool) -> None:
-    """Let what this key signs count as signed by NAME, who may have several keys."""
+    """Add a public key for the signer NAME, who may have several."""
     text = read_key_or_signature(file, public_key_text)
     key = call_node(addresses, lambda client: client.access.add_key(name, text))
     if as_json:
@@ -76,6 +76,9 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @change_request_options
 @node_option
 def remove_command(name: str, fingerprint: str | None, addresses: list[str]) -> None:
-    """Take back the keys of NAME, or one of them. Versions that they have signed stay."""
+    """Remove one or all of the keys of NAME.
+
+    Workflow versions that were signed with them stay registered.
+    """
     call_node(addresses, lambda client: client.access.remove_key(name, fingerprint=fingerprint))
     note(f"what {fingerprint or name} signs counts no more; versions that are registered stay")

@@ -1,4 +1,4 @@
-"""`access documents`: the GraphQL documents that a cluster keeps under their hash."""
+"""The `access documents` commands, which manage trusted GraphQL documents stored under their hash."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from thaiyyal.client import ApiError, Client
 _ERROR_LOCATION: Final = re.compile(r"line ([0-9]+), column ([0-9]+): (.*)", re.DOTALL)
 _ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
 _name_chars_max: Final = 200
-"""A node takes no more."""
+"""The longest name that a node accepts."""
 
 documents = CommandGroup(
     help="Keep trusted GraphQL documents: all that a token with --documents-only may run."
@@ -38,10 +38,10 @@ documents = CommandGroup(
 @node_option
 @json_option
 def put_command(paths: tuple[str, ...], dry_run: bool, addresses: list[str], as_json: bool) -> None:
-    """Check all files, keep them if none has a problem, and print the id of each.
+    """Store the files if all are valid, and print the id of each.
 
-    The id is the SHA-256 of the text in UTF-8, with LF for line ends, and without a byte-order mark and blank lines at
-    the end: for a file that is saved so, what sha256sum says.
+    The id is the SHA-256 of the text in UTF-8, with LF line endings, no byte-order mark and no trailing blank lines.
+    For a file that is saved in this form, it matches the output of sha256sum.
     """
     problems: dict[str, list[str]] = {path: [] for path in paths}
     files: list[DocumentFile] = []
@@ -59,7 +59,7 @@ def put_command(paths: tuple[str, ...], dry_run: bool, addresses: list[str], as_
         for file in files:
             document_id = file.id if dry_run else (await _put(client, file)).id
             stored.append({"file": file.path, "id": document_id})
-            if not as_json:  # at once: a later one may be refused
+            if not as_json:  # Print now: a later file may be rejected.
                 click.echo(f"{document_id}  {file.path}")
         return stored
 
@@ -80,7 +80,10 @@ async def _put(client: Client, file: DocumentFile, *, dry_run: bool = False) -> 
 
 
 async def _validate_document(client: Client, file: DocumentFile) -> list[str]:
-    """Lines that begin with the place, as editors read them. Raises the refusals that are not about this file."""
+    """Return the file's problems as `FILE:LINE:COLUMN: message` lines, which editors can parse.
+
+    API errors that are not about this file are raised.
+    """
     try:
         await _put(client, file, dry_run=True)
     except ApiError as refusal:
@@ -134,13 +137,13 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(named: str, addresses: list[str], as_json: bool) -> None:
-    """Print the text of a document, as it is kept."""
+    """Print the stored text of a document."""
     (document_id,) = _resolve_ids([named])
     document = call_node(addresses, lambda client: client.access.get_document(document_id))
     if as_json:
         print_json(asdict(document))
         return
-    click.echo((document.text or "").encode(), nl=False)  # its very bytes: saved again, it has the same id
+    click.echo((document.text or "").encode(), nl=False)  # Exact bytes, so a saved copy has the same id.
 
 
 @documents.command("delete")
@@ -148,7 +151,7 @@ def show_command(named: str, addresses: list[str], as_json: bool) -> None:
 @change_request_options
 @node_option
 def delete_command(named: tuple[str, ...], addresses: list[str]) -> None:
-    """Forget documents, by their ids or by the files that were put."""
+    """Delete documents, given by id or by their source file."""
     ids = _resolve_ids(named)
 
     async def work(client: Client) -> None:
@@ -160,7 +163,7 @@ def delete_command(named: tuple[str, ...], addresses: list[str]) -> None:
 
 
 def _resolve_ids(named: Sequence[str]) -> list[str]:
-    """Each once."""
+    """Return the document ids for the given ids and file names, without duplicates."""
     for word in named:
         if not _ID.fullmatch(word) and word != "-" and not os.path.exists(word):
             raise exits.Stop(

@@ -1,4 +1,4 @@
-"""`access identity`: the issuer of steps' names, its keys, and its documents for a bucket."""
+"""The `access identity` commands: show the workload identity issuer, rotate its keys, export its documents."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ identity = CommandGroup(help="The names that steps show to others: their issuer,
 @node_option
 @json_option
 def show_command(step: str | None, addresses: list[str], as_json: bool) -> None:
-    """Show the issuer and its keys; of a step, as rules call it, the name that others are told to trust."""
+    """Show the issuer and its keys, or a step's workload identity.
+
+    Name the step as policies do: WORKFLOW/STEP. The output is the identity that other services should trust.
+    """
     if step is None:
         _show(call_node(addresses, lambda client: client.access.identity()), as_json)
         return
@@ -48,10 +51,11 @@ def show_command(step: str | None, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def export_command(directory: Path, addresses: list[str], as_json: bool) -> None:
-    """Write the documents that nodes serve into DIRECTORY/.well-known, for a bucket or a web server.
+    """Write the issuer's public documents to DIRECTORY/.well-known.
 
-    That is for clouds which cannot reach a node: --identity-issuer is then the address of the bucket. Run it every
-    hour, and copy the files there: a new key signs a day after it was published.
+    Serve them from a bucket or web server when a cloud provider cannot reach a node, and set --identity-issuer to that
+    URL. Run this command every hour and upload the files, because a new key starts signing one day after it is
+    published.
     """
     found = call_node(addresses, lambda client: client.access.identity(documents=True))
     folder = directory / _FOLDER
@@ -59,9 +63,8 @@ def export_command(directory: Path, addresses: list[str], as_json: bool) -> None
     try:
         folder.mkdir(parents=True, exist_ok=True)
         for path, text in files.items():
-            temporary = path.with_name(
-                f"{path.name}.new"
-            )  # a server that reads meanwhile finds the old one, whole
+            # A concurrent reader still sees the complete old file.
+            temporary = path.with_name(f"{path.name}.new")
             temporary.write_text(text, encoding="utf-8")
             os.replace(temporary, path)
     except OSError as error:
@@ -89,7 +92,10 @@ def export_command(directory: Path, addresses: list[str], as_json: bool) -> None
 @node_option
 @json_option
 def rotate_command(at_once: bool, yes: bool, addresses: list[str], as_json: bool) -> None:
-    """Publish a new key, which signs a day later; no name is refused meanwhile. That also happens by itself."""
+    """Publish a new key, which starts signing one day later.
+
+    Identity tokens stay valid during the change. Keys are also rotated automatically.
+    """
     if at_once:
         confirm(
             "Names that steps hold end now, and who keeps a copy of the keys takes no new ones. Go on?", yes

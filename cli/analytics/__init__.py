@@ -1,1 +1,3 @@
-"""What `thaiyyal-node analytics` is made of; `cli/commands/analytics.py` puts it together."""
+"""The subcommands of `thaiyyal-node analytics`. Start with `cli/analytics/commands/analytics.py`, which
+assembles them.
+"""

@@ -1,5 +1,4 @@
-"""What the commands that ask the tables share: the period, how fresh an answer is, and what to try after an empty
-one."""
+"""Helpers that the analytics commands share: period options, freshness notes, and hints for empty results."""
 
 from __future__ import annotations
 
@@ -32,7 +31,7 @@ _CLI_WORDING: Final = {
     },
     "give its value in `params`": "give its value with --param NAME=VALUE",
 }
-"""What refusals say in the words of the API, in those of the command."""
+"""Maps API wording in error messages to the equivalent commands and options."""
 
 all_tenants_option = click.option(
     "--all-tenants", is_flag=True, help="Of all tenants; it needs a role that holds for all."
@@ -40,7 +39,7 @@ all_tenants_option = click.option(
 
 
 def period_options(command: Command) -> Command:
-    """The fields of `Period`."""
+    """Add the options `--last`, `--since`, `--until` and `--version` to a command."""
     options = (
         click.option("--last", metavar="DURATION", help="What ended within so long: 90m, 30d. Else 7d."),
         click.option("--since", metavar="TIME", help="Or from then on: 2026-11-01, 2026-11-01T08:00+01:00."),
@@ -53,26 +52,29 @@ def period_options(command: Command) -> Command:
 
 
 def call_analytics(addresses: list[str], request: Callable[[Analytics], Coroutine[Any, Any, T]]) -> T:
-    """As `ask`."""
+    """Call the analytics API, and reword its errors for the command line."""
     try:
         return call_node(addresses, lambda client: request(client.analytics))
     except ApiError as error:
         detail, error.detail = error.detail, reword_api_error(error.detail)
         error.problems = [{**p, "message": reword_api_error(str(p.get("message")))} for p in error.problems]
         if error.code == "too_large" or any(words in detail for words in _CLI_WORDING):
-            error.what_to_do = ""  # the detail says it better, and the limits of a query cannot be raised
+            error.what_to_do = ""  # The detail has better advice, and query limits cannot be raised.
         raise
 
 
 def reword_api_error(detail: str) -> str:
-    """It may quote a query or a cell that somebody else wrote."""
+    """Reword an API error for the CLI, and escape it, because it may quote another user's query or data."""
     for words, typed in _CLI_WORDING.items():
         detail = detail.replace(words, typed)
     return strip_control_chars(detail)
 
 
 def print_freshness(complete_until: str, gaps: Gaps, *, as_json: bool = False) -> None:
-    """JSON has both; gaps are named all the same, since a program may not look for them."""
+    """Print how current a result is, and warn about gaps.
+
+    JSON output contains both, but the warnings are still printed because a script may not check for gaps.
+    """
     if not as_json:
         is_old = datetime.now(UTC) - datetime.fromisoformat(complete_until) > _STALE_AFTER
         note(f"complete until {complete_until}" + (f" ({age_text(complete_until)})" if is_old else ""))
@@ -96,14 +98,14 @@ def _warn(text: str) -> None:
 
 
 def gap_text(gap: Mapping[str, str]) -> str:
-    """When, and why."""
+    """Describe a gap's period and cause."""
     return one_line(
         f"executions that ended from {gap['since']} to {gap['until']} may be missing: {gap['text']}"
     )
 
 
 def explain_empty_result(addresses: list[str], workflow: str, period: Period) -> None:
-    """For an answer without executions."""
+    """Print why a result has no executions, and what to try."""
     known = _known_workflows(addresses)
     if known is None:
         note("no executions in this period: look at the workflow's name, and at --last")
@@ -118,7 +120,7 @@ def explain_empty_result(addresses: list[str], workflow: str, period: Period) ->
 
 
 def report_if_unknown(addresses: list[str], workflow: str) -> bool:
-    """Whether the tables have no execution of it at all, which is said."""
+    """Print a hint and return True if the tables have no execution of the workflow at all."""
     known = _known_workflows(addresses)
     if known is None or workflow in known:
         return False
@@ -127,7 +129,7 @@ def report_if_unknown(addresses: list[str], workflow: str) -> bool:
 
 
 def _known_workflows(addresses: list[str]) -> dict[str, JsonObject] | None:
-    """None: it cannot be had. It is only for a hint, so the answer before it stands."""
+    """Return the workflows in the tables, or None on an error. A failed hint must not fail the command."""
     try:
         found = call_analytics(addresses, lambda analytics: analytics.workflows())
     except ClientError:
@@ -136,7 +138,7 @@ def _known_workflows(addresses: list[str]) -> dict[str, JsonObject] | None:
 
 
 def unknown_workflow_text(workflow: str, known: Collection[str]) -> str:
-    """With what may have been meant."""
+    """Return the message for a workflow without executions, with suggestions for what was meant."""
     text = f"no execution of {workflow!r} has ended"
     name, at, pin = workflow.partition("@")
     if at and pin.isdigit() and name in known:

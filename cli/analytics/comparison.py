@@ -1,4 +1,4 @@
-"""`analytics compare`: first the answer in a sentence, then where it comes from, then the figures."""
+"""The `analytics compare` command. It prints a one-sentence summary, then the causes, then the numbers."""
 
 from __future__ import annotations
 
@@ -29,11 +29,14 @@ Format = Callable[[float | None], str]
 _SIGNIFICANT: Final = ("higher", "lower")
 _causes_max: Final = 5
 _CAUSE_SHARE_MIN: Final = 0.05
-"""Of the greatest cause. With many executions the least change can be told, and would bury what matters."""
+"""The smallest cause to show, as a fraction of the largest.
+
+With many executions even tiny changes are significant, and they would bury the important ones.
+"""
 
 
 class DurationChangeCause(NamedTuple):
-    """What has changed the mean execution, by so many seconds."""
+    """A cause of the change in mean duration, and its contribution in seconds."""
 
     seconds: float
     text: str
@@ -79,10 +82,10 @@ def compare_command(
     as_json: bool,
     **period: Unpack[Period],
 ) -> None:
-    """Whether WORKFLOW has become slower, and in which step.
+    """Show whether WORKFLOW has become slower, and in which step.
 
-    Without --versions or --periods, the last 7 days against the 7 before them; or --last against as long before it.
-    A difference whose interval contains zero cannot be told.
+    Without --versions or --periods, the last 7 days (or --last) are compared with the preceding period of the same
+    length. A difference whose confidence interval contains zero is not significant.
     """
     found = call_analytics(
         addresses, lambda analytics: analytics.compare(workflow, versions=versions, periods=periods, **period)
@@ -112,7 +115,7 @@ def _side_text(side: JsonObject) -> str:
 
 
 def print_comparison(found: JsonObject, *, everything: bool = False) -> None:
-    """At least one side has executions."""
+    """Print a comparison. At least one side must have executions."""
     a, b = found["a"], found["b"]
     names = ("BEFORE", "AFTER")
     if a["version"] != b["version"]:
@@ -142,7 +145,7 @@ def print_comparison(found: JsonObject, *, everything: bool = False) -> None:
 
 
 def _is_mix_alone(found: JsonObject) -> bool:
-    """More big orders are no slower version."""
+    """Return whether the change comes from how often steps run, such as larger orders, and not from their speed."""
     verdict, split = found["mean_s"]["verdict"], found["split"]
     if (
         verdict not in _SIGNIFICANT
@@ -154,7 +157,7 @@ def _is_mix_alone(found: JsonObject) -> bool:
 
 
 def headline(found: JsonObject) -> str:
-    """The answer in a sentence."""
+    """Summarize the comparison in one sentence."""
     mean, name = found["mean_s"], found["workflow"]
     if found["a"]["version"] != found["b"]["version"]:
         name = f"version {found['b']['version']} of {name}"
@@ -168,7 +171,7 @@ def headline(found: JsonObject) -> str:
 
 
 def causes_of(found: JsonObject) -> list[DurationChangeCause]:
-    """The greatest first. A step is named where a change of it can be told, and executions have waited for it."""
+    """Return the main causes, largest first: significant changes in steps that affect the critical path."""
     causes, alone = [], []
     for step in found["steps"]:
         if not step["attempts_a"] or not step["attempts_b"]:
@@ -184,7 +187,8 @@ def causes_of(found: JsonObject) -> list[DurationChangeCause]:
             causes.append(
                 DurationChangeCause(step["slower_s"] + step["mix_s"], f"{step['step']}: {'; '.join(details)}")
             )
-        elif found["mean_s"]["verdict"] in _SIGNIFICANT:  # it is as before, and one beside it is not
+        elif found["mean_s"]["verdict"] in _SIGNIFICANT:
+            # This step is unchanged, but a parallel step changed.
             how = "more" if step["mix_s"] > 0 else "less"
             causes.append(DurationChangeCause(step["mix_s"], f"{step['step']}: executions wait {how} for it"))
     split = found["split"]
@@ -200,7 +204,7 @@ def causes_of(found: JsonObject) -> list[DurationChangeCause]:
 
 
 def _is_pace_change_relevant(step: JsonObject) -> bool:
-    """Beside a loop with many more items, that each takes a little longer is not the news."""
+    """Return whether a step's change in speed is significant, and not dwarfed by a change in how often it runs."""
     is_significant = step["time_per_attempt_s"]["verdict"] in _SIGNIFICANT
     return is_significant and abs(step["slower_s"]) >= abs(step["mix_s"]) * _CAUSE_SHARE_MIN
 

@@ -1,11 +1,12 @@
-"""A copy of the tables in a directory, for other engines.
+"""Maintains a copy of the analytics tables in a directory, for other query engines.
 
     TABLE/tenant=TENANT/day=DAY/PART.parquet
-    _valid.json       which of them are valid; it is replaced at one moment
-    _thaiyyal/        what a run works with: files on their way, the lock, the names that it is about to touch
+    _valid.json    the manifest of valid files, replaced atomically
+    _thaiyyal/     working files: partial downloads, the lock, and the list of files about to change
 
-A file gets its name only when it is whole and has its hash. Nothing is put in place before all have come, so that
-readers of the folders see a row twice for a moment at most. Only what one of the two lists names is ever deleted.
+A file gets its final name only when it is complete and its hash matches. No file is moved into place until all are
+downloaded, so readers of the folders see duplicate rows only briefly. Only files that are named in one of the two lists
+are ever deleted.
 """
 
 from __future__ import annotations
@@ -31,7 +32,9 @@ T = TypeVar("T")
 MANIFEST_FILE: Final = "_valid.json"
 WORK_FOLDER: Final = "_thaiyyal"
 rounds_max: Final = 10
-"""So often it begins anew with what has come so far, when files are merged meanwhile or a voter leaves."""
+"""The most rounds of one sync. A new round, which reuses the downloads, starts if files are merged or a
+voter leaves.
+"""
 _FORMAT: Final = "thaiyyal-analytics-1"
 _LOSS_REASONS: Final = ("taking_over", "copying", "damaged", "not_taken", "unreadable")
 _PATH: Final = re.compile(
@@ -43,7 +46,7 @@ ManagedPath = Annotated[str, Meta(pattern=_PATH.pattern)]
 
 
 class SyncManifestEntry(Struct, frozen=True):
-    """One valid file; `path` is within the directory."""
+    """One valid file. `path` is relative to the directory."""
 
     path: ManagedPath
     table: str
@@ -55,7 +58,9 @@ class SyncManifestEntry(Struct, frozen=True):
 
 
 class SyncManifest(Struct, frozen=True):
-    """`_valid.json`. `tenant`: None for all. `node`: the voter whose files these are."""
+    """The content of `_valid.json`. `tenant` is None for all tenants, and `node` is the voter that the
+    files came from.
+    """
 
     format: str
     cluster_id: str
@@ -67,7 +72,11 @@ class SyncManifest(Struct, frozen=True):
 
 
 class DirectorySyncOptions(NamedTuple):
-    """`voter`: this one or none. `verifies`: files that are there are read again. `accepts_gaps`: see `_check`."""
+    """The options of a sync.
+
+    `voter` requires that voter, with no fallback. `verifies` checks the hashes of existing files. `accepts_gaps`
+    updates the copy even if the voter lacks rows that the copy may have.
+    """
 
     all_tenants: bool = False
     voter: str | None = None
@@ -76,7 +85,7 @@ class DirectorySyncOptions(NamedTuple):
 
 
 class DirectorySyncResult(NamedTuple):
-    """What a run has done."""
+    """The manifest after a sync, and how much was fetched and removed."""
 
     manifest: SyncManifest
     fetched: int
@@ -85,19 +94,19 @@ class DirectorySyncResult(NamedTuple):
 
 
 class _StaleListing(Exception):
-    """The list of files is of no use any more."""
+    """The file listing can no longer be used, and must be fetched again."""
 
 
 async def sync(
     calls: AnalyticsFiles, directory: Path, options: DirectorySyncOptions, report: Callable[[str], None]
 ) -> DirectorySyncResult:
-    """Raises Stop, OSError and what the client does; what was valid before then stays so."""
+    """Update the copy. Raises `exits.Stop`, OSError or a client error, in which case the previous copy stays valid."""
     with _locked(directory):
         return await _SyncRun(calls, directory, options, report).run()
 
 
 class _SyncRun:
-    """It has the lock. Nothing else is on its loop, so it uses the disk as it is."""
+    """One sync, run while holding the lock. It uses blocking disk I/O, because nothing else runs on its event loop."""
 
     def __init__(
         self,
@@ -129,7 +138,8 @@ class _SyncRun:
             self._check(listed, {entry.path for entry in entries})
             missing = [entry for entry in entries if not self._is_present(entry)]
             try:
-                for entry in sorted(missing, key=lambda entry: entry.day, reverse=True):  # merged soonest
+                # Newest first, because those files are merged soonest.
+                for entry in sorted(missing, key=lambda entry: entry.day, reverse=True):
                     await self._fetch(listed, entries[entry], entry)
             except _StaleListing as stale:
                 reason = str(stale)
@@ -158,7 +168,7 @@ class _SyncRun:
         return listed
 
     def _check(self, listed: TableFiles, paths: set[str]) -> None:
-        """A good copy is not given up for one of something else, nor for one that lacks rows for a while."""
+        """Refuse to replace a good copy with another cluster's or tenant's data, or with data that has new gaps."""
         before = self._previous
         if before is None:
             return
@@ -218,7 +228,7 @@ class _SyncRun:
         self._fetched.append(entry.bytes)
 
     def _commit(self, manifest: SyncManifest, missing: list[SyncManifestEntry]) -> int:
-        """How many files were removed."""
+        """Move the downloads into place, write the manifest, and delete obsolete files. Return the number deleted."""
         touched_at = self._work_folder / "touched.json"
         paths = {entry.path for entry in manifest.files}
         obsolete = {*(_read(touched_at, list[ManagedPath]) or ()), *self._known} - paths
@@ -241,7 +251,7 @@ class _SyncRun:
         is_there = file.is_file()
         if is_there:
             file.unlink()
-        with contextlib.suppress(OSError):  # something else is in them
+        with contextlib.suppress(OSError):  # The folders may contain other files.
             file.parent.rmdir()
             file.parent.parent.rmdir()
         return is_there
@@ -268,7 +278,7 @@ def _describe_source(cluster_id: str, tenant: str | None) -> str:
 
 
 def _read(path: Path, kind: type[T]) -> T | None:
-    """None: there is none."""
+    """Decode a JSON file, or return None if it does not exist."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=kind)
     except FileNotFoundError:
@@ -288,7 +298,7 @@ def _locked(directory: Path) -> Iterator[None]:
             raise exits.Stop(
                 f"another sync into {directory} is under way; wait for it", exits.NOT_OK
             ) from None
-        except OSError:  # mounted buckets have no locks
+        except OSError:  # Mounted buckets do not support locks.
             pass
         yield
 
@@ -296,7 +306,7 @@ def _locked(directory: Path) -> Iterator[None]:
 def _sync_folder(folder: Path) -> None:
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        with contextlib.suppress(OSError):  # shares and buckets refuse it, and have no need of it
+        with contextlib.suppress(OSError):  # Network shares and buckets reject this, and do not need it.
             os.fsync(descriptor)
     finally:
         os.close(descriptor)

@@ -1,4 +1,4 @@
-"""`analytics export`, `import`, `logs` and `sync`."""
+"""The `analytics export`, `import`, `logs` and `sync` commands."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from cli.ui.output import age_text, note, one_line, print_json, print_table, siz
 from thaiyyal.client import RetrySettings
 
 upload_bytes_max: Final = 256 * 1024 * 1024
-"""As a node's."""
+"""The upload size limit, which matches the node's."""
 _FORMATS: Final = {
     ".parquet": "parquet",
     ".csv": "csv",
@@ -64,7 +64,10 @@ _GZIP: Final = b"\x1f\x8b"
 def export_command(
     workflow: str | None, form: str | None, output: Path | None, addresses: list[str], **options: Any
 ) -> None:
-    """The executions of WORKFLOW, or of all, as a file: Parquet, CSV, XES or OCEL 2.0."""
+    """Export executions as a Parquet, CSV, XES or OCEL 2.0 file.
+
+    Without WORKFLOW, all workflows are exported.
+    """
     output = None if output == Path("-") else output
     ending = output.suffix.lower() if output else ""
     chosen = form or (_FORMATS.get(ending) if ending else "csv")
@@ -80,7 +83,7 @@ def export_command(
         def write(chunk: bytes) -> None:
             try:
                 out.write(chunk)
-            except OSError as error:  # the client would take it for one of the network
+            except OSError as error:  # The client would mistake an OSError for a network error.
                 raise _OutputError(error) from error
 
         exported = call_node(
@@ -97,7 +100,7 @@ def export_command(
 
 
 class _OutputError(Exception):
-    """Its cause is an OSError."""
+    """Wraps an OSError from writing the output."""
 
 
 @contextlib.contextmanager
@@ -106,7 +109,7 @@ def _open_output(output: Path | None) -> Iterator[BinaryIO]:
         if output is None:
             yield sys.stdout.buffer
             sys.stdout.buffer.flush()
-        elif output.exists() and not output.is_file():  # a device, a pipe
+        elif output.exists() and not output.is_file():  # A device or a pipe.
             with output.open("wb") as out:
                 yield out
         else:
@@ -132,7 +135,7 @@ def _open_output(output: Path | None) -> Iterator[BinaryIO]:
 @node_option
 @json_option
 def import_command(file: str, name: str | None, replace: bool, addresses: list[str], as_json: bool) -> None:
-    """Read a foreign event log, FILE.xes or FILE.xes.gz, under a name of its own."""
+    """Import an external event log from FILE.xes or FILE.xes.gz."""
     chosen = name or _name_of(file)
     content = _read_compressed(file)
     log = call_node(addresses, lambda client: client.analytics.import_log(chosen, content, replace=replace))
@@ -154,7 +157,7 @@ def _name_of(file: str) -> str:
 
 
 def _read_compressed(file: str) -> bytes:
-    """XES shrinks to a twentieth."""
+    """Return the file's content compressed with gzip, which shrinks XES to about a twentieth."""
     content = bytearray()
     try:
         with click.open_file(file, "rb") as source:
@@ -178,7 +181,7 @@ logs_command = CommandGroup("logs", help="The event logs that were imported: lis
 @node_option
 @json_option
 def list_logs_command(addresses: list[str], as_json: bool) -> None:
-    """The imported logs."""
+    """List the imported logs."""
     logs = call_node(addresses, lambda client: client.analytics.logs())
     if as_json:
         print_json({"logs": [asdict(log) for log in logs]})
@@ -213,9 +216,10 @@ def delete_log_command(name: str, addresses: list[str]) -> None:
 @node_option
 @json_option
 def sync_command(directory: Path, addresses: list[str], as_json: bool, **wishes: Any) -> None:
-    """Keep a copy of the tables in DIRECTORY, as Parquet files for Trino, ClickHouse or Spark.
+    """Copy the tables to DIRECTORY as Parquet files.
 
-    Run it again to bring the copy up to date; it may be interrupted at any time.
+    Tools such as Trino, ClickHouse and Spark can read the copy. Run the command again to update it. It is safe to
+    interrupt at any time.
     """
     from cli.analytics.directory_sync import DirectorySyncOptions, sync
 

@@ -1,4 +1,4 @@
-"""Figures for people, in columns."""
+"""Formats numbers, times and tables for the terminal."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from cli.ui.output import one_line, out_console, print_table
 NO_VALUE: Final = "–"
 _GAP: Final = 2
 _padded_width_max: Final = 60
-"""A cell that is wider moves the rest of its own line, and is not cut."""
+"""The widest padded column. A wider cell is not truncated, and shifts the rest of its own line."""
 _UNITS: Final = ((2 * 86400, 86400, "d"), (2 * 3600, 3600, "h"), (120, 60, "min"), (0.9995, 1, "s"))
 
 
 def seconds_text(seconds: float | None) -> str:
-    """To three digits: `412 ms`, `1.25 s`, `3.5 min`."""
+    """Format a duration to three significant digits, such as `412 ms`, `1.25 s` or `3.5 min`."""
     if seconds is None:
         return NO_VALUE
     for least, size, unit in _UNITS:
@@ -31,14 +31,14 @@ def seconds_text(seconds: float | None) -> str:
 
 
 def number_text(number: float | None) -> str:
-    """To three digits, or to the unit; never with an exponent."""
+    """Format a number to three significant digits, or as an integer from 100 upward, without an exponent."""
     if number is None:
         return NO_VALUE
     return f"{number:,.0f}" if abs(number) >= 100 else f"{round(number, 3) + 0.0:.3g}"
 
 
 def share_text(share: float | None) -> str:
-    """`12.5 %` of 0.125. Neither a few nor nearly all are rounded to none or to all."""
+    """Format 0.125 as `12.5 %`. Extra digits avoid rounding to 0 % or 100 %."""
     if share is None:
         return NO_VALUE
     digits = next((n for n in range(1, 7) if round(share * 100, n) not in (0, 100)), 1)
@@ -46,12 +46,12 @@ def share_text(share: float | None) -> str:
 
 
 def count_text(count: int, noun: str) -> str:
-    """`1 execution`, `1,200 executions`."""
+    """Format a count with its noun, such as `1 execution` or `1,200 executions`."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def minute_text(timestamp: str | None) -> str:
-    """Of an RFC 3339 time; in UTC, as periods are."""
+    """Format an RFC 3339 time to the minute. It is shown in UTC, like all periods."""
     return (
         NO_VALUE
         if timestamp is None
@@ -60,7 +60,7 @@ def minute_text(timestamp: str | None) -> str:
 
 
 def period_text(since: str | None, until: str | None) -> str:
-    """Either end may be open."""
+    """Describe a period. Either end may be None."""
     if since is None:
         return "at any time" if until is None else f"before {minute_text(until)} UTC"
     if until is None:
@@ -69,7 +69,7 @@ def period_text(since: str | None, until: str | None) -> str:
 
 
 def print_line(text: str, style: str = "") -> None:
-    """A line of an answer."""
+    """Print one line to standard output."""
     out_console().print(Text(one_line(text), style=style))
 
 
@@ -80,7 +80,7 @@ def print_list(
     left: Collection[int],
     drops: Sequence[str] = (),
 ) -> None:
-    """An answer that is one table: in a pipe its lines are for cut and awk."""
+    """Print a single-table result: aligned on a terminal, and in a form for cut and awk in a pipe."""
     if sys.stdout.isatty():
         print_columns(headings, rows, left=left, drops=drops)
     else:
@@ -94,8 +94,11 @@ def print_columns(
     left: Collection[int] = (0,),
     drops: Sequence[str] = (),
 ) -> None:
-    """With headings, in a pipe too. Columns are flush right, but for those at the places `left`. On a narrow screen
-    those of `drops` are left out, in their order; what is still too wide the terminal wraps."""
+    """Print aligned columns with headings, even in a pipe.
+
+    Columns are right-aligned, except at the indexes in `left`. On a narrow screen, the columns in `drops` are omitted
+    in that order. The terminal wraps anything that is still too wide.
+    """
     lines = [[one_line(cell) for cell in row] for row in (headings, *rows)]
     widths = {
         index: min(_padded_width_max, max(cell_len(line[index]) for line in lines))

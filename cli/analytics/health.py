@@ -1,4 +1,4 @@
-"""What `doctor` says of goals, and of the tables on each voter. Of tables that are well it says nothing."""
+"""The `doctor` checks for SLOs and for each voter's analytics tables. Healthy tables produce no finding."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from cli.ui.output import abbreviate_list, one_line
 from thaiyyal.api.analytics.queries import JsonObject
 from thaiyyal.client import ApiError, Client, ClientError
 
-lag_warn: Final = timedelta(minutes=5)  # rows are taken over every few seconds
+lag_warn: Final = timedelta(minutes=5)  # Rows are normally ingested every few seconds.
 gap_warn: Final = timedelta(days=7)
-"""A gap that cannot be closed stays as long as the tables: after a week it is known, and no illness."""
-_STATUS_TIMEOUT_S: Final = 5.0  # a node waits 3 s for a voter
+"""How long a gap causes a warning. A permanent gap stays as long as the tables, so it is then treated as known."""
+_STATUS_TIMEOUT_S: Final = 5.0  # A node waits 3 s for each voter.
 _SLOS_TIMEOUT_S: Final = 8.0
 _TABLES_CHECK: Final = "analytics"
 _SLOS_CHECK: Final = "goals"
@@ -40,7 +40,7 @@ _EXPECTED_GAP_REASONS: Final = ("taking_over", "copying", "disk")
 
 @dataclass(frozen=True, slots=True)
 class AnalyticsHealth:
-    """`uncounted`: why it is not known how the goals stand."""
+    """The data for the checks. `slo_error` says why the status of the SLOs is unknown, if it is."""
 
     voters: Sequence[JsonObject] = ()
     slos: Sequence[JsonObject] = ()
@@ -48,8 +48,11 @@ class AnalyticsHealth:
 
 
 async def gather(client: Client) -> AnalyticsHealth:
-    """Who may not see them, or asks a node of an earlier release, is told nothing. A node starts a process for this
-    only where there are goals."""
+    """Fetch the status of the tables and SLOs.
+
+    The result is empty if the caller lacks permission or the node runs an older release. The node starts an analytics
+    process only if there are SLOs.
+    """
     try:
         async with asyncio.timeout(_STATUS_TIMEOUT_S):
             voters = await client.analytics.status()
@@ -77,8 +80,10 @@ async def _fetch_slos(client: Client, *, all_tenants: bool) -> JsonObject:
 
 
 def findings(health: AnalyticsHealth, now: datetime, expected: Collection[str]) -> list[HealthFinding]:
-    """`expected`: the nodes that have to answer. Those that are down, or of another release, have checks of their
-    own."""
+    """Return the findings for SLOs and tables.
+
+    `expected` names the nodes that must respond. Nodes that are down or on another release have their own checks.
+    """
     voters = [voter for voter in health.voters if voter["is_heard"] or voter["node"] in expected]
     found = check_slos(health.slos) + check_voters(voters, now)
     if health.slo_error:
@@ -90,7 +95,7 @@ def findings(health: AnalyticsHealth, now: datetime, expected: Collection[str]) 
 
 
 def check_slos(slos: Sequence[JsonObject]) -> list[HealthFinding]:
-    """One for each kind of trouble, or one that there is none."""
+    """Return one finding for each kind of SLO problem, or one that says all is well."""
     found = []
     if burning := [slo for slo in slos if slo_state(slo) == "burning"]:
         slo = burning[0]
@@ -142,7 +147,7 @@ def _burn(slo: JsonObject) -> str:
 def check_voters(
     voters: Sequence[JsonObject], now: datetime, *, all_gaps: bool = False
 ) -> list[HealthFinding]:
-    """What is wrong with their tables. Of the gaps for one reason the newest is named, unless `all_gaps`."""
+    """Return the problems with the voters' tables. Only the newest gap of each cause is listed, unless `all_gaps`."""
     return [found for voter in voters for found in _check_voter(voter, now)] + _check_gaps(
         voters, now, all_gaps
     )
@@ -196,7 +201,7 @@ def _check_gaps(voters: Sequence[JsonObject], now: datetime, all_gaps: bool) -> 
     by_reason: dict[str, dict[str, tuple[JsonObject, list[str]]]] = defaultdict(dict)
     for voter in voters:
         for gap in voter["gaps"]:
-            if all_gaps or gap["why"] != "damaged":  # the file is named
+            if all_gaps or gap["why"] != "damaged":  # Damaged files have their own finding.
                 by_reason[gap["why"]].setdefault(gap_text(gap), (gap, []))[1].append(voter["node"])
     found = []
     for why, gaps in by_reason.items():

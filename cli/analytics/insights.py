@@ -1,4 +1,4 @@
-"""`analytics time`, `paths` and `anomalies`."""
+"""The `analytics time`, `paths` and `anomalies` commands."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ _anomalies_max: Final = 500
 
 
 def kind_text(kind: str) -> str:
-    """One that a later version adds goes by its name."""
+    """Return the label of a time category. An unknown category from a newer node is shown by its name."""
     return KINDS.get(kind, kind)
 
 
@@ -62,10 +62,10 @@ def _heading(found: JsonObject) -> str:
 def time_command(
     workflow: str, limit: int, addresses: list[str], as_json: bool, **period: Unpack[Period]
 ) -> None:
-    """Where the time of WORKFLOW goes: into which kind of waiting or work, and into which step.
+    """Show where WORKFLOW spends its time, by category and by step.
 
-    Only what executions waited for counts, their critical path: steps that run side by side do not count twice, and
-    the lines of each table add up to the mean.
+    Only the critical path counts, so parallel steps are not counted twice and the rows of each table add up to the
+    mean.
     """
     found = call_analytics(addresses, lambda analytics: analytics.time(workflow, **period))
     if as_json:
@@ -80,7 +80,7 @@ def time_command(
 
 
 def print_time(found: JsonObject, limit: int) -> None:
-    """Of at least one execution."""
+    """Print a time breakdown that has at least one execution."""
     print_line(_heading(found) + (f", {found['failed']:,} failed" if found["failed"] else ""), "bold")
     print_line(", ".join(f"{name} {seconds_text(found[f'{name}_s'])}" for name in ("mean", "median", "p95")))
     print_line("")
@@ -129,9 +129,10 @@ def _spent(part: JsonObject) -> tuple[str, str, str]:
 def paths_command(
     workflow: str, limit: int, addresses: list[str], as_json: bool, **period: Unpack[Period]
 ) -> None:
-    """Which ways the executions of WORKFLOW took: how often, how long, and how many failed.
+    """Show the paths that executions of WORKFLOW took.
 
-    Steps stand in the order in which they began; one of a loop stands once, with how often: `item ×3–40`.
+    Each path has its frequency, duration and failures. Steps are listed in the order in which they started. A step in a
+    loop is listed once with its count, such as `item ×3–40`.
     """
     found = call_analytics(addresses, lambda analytics: analytics.paths(workflow, limit=limit, **period))
     if as_json:
@@ -149,7 +150,7 @@ def paths_command(
 
 
 def print_paths(found: JsonObject) -> None:
-    """Of at least one execution."""
+    """Print a path analysis that has at least one execution."""
     rare = found["rare"]
     if sys.stdout.isatty():
         print_line(
@@ -170,7 +171,7 @@ def _taken(variant: JsonObject) -> tuple[str, str, str]:
 
 
 def path_text(variant: JsonObject) -> str:
-    """`check > item ×3–40 > pay`. In a log an activity may follow itself."""
+    """Format a path as `check > item ×3–40 > pay`. Consecutive repeats in an imported log are collapsed too."""
     loops = {loop["step"]: (loop["min"], loop["max"]) for loop in variant["loops"]}
     parts = []
     for step, same in itertools.groupby(variant["steps"]):
@@ -198,9 +199,10 @@ def path_text(variant: JsonObject) -> str:
 def anomalies_command(
     workflow: str | None, limit: int, addresses: list[str], as_json: bool, **period: Unpack[Period]
 ) -> None:
-    """Hours in which a step was slower, or failed more often, than in the same hours of the weeks before.
+    """Show hours in which a step was unusually slow or often failed.
 
-    Of WORKFLOW, or of all; of 31 days at most.
+    Each hour is compared with the same hour of earlier weeks. Without WORKFLOW, all workflows are checked. The period
+    can be at most 31 days.
     """
     found = call_analytics(addresses, lambda analytics: analytics.anomalies(workflow, limit=limit, **period))
     if as_json:
@@ -219,7 +221,7 @@ def anomalies_command(
 
 
 def print_anomalies(found: JsonObject) -> None:
-    """Where nothing could be judged, that is said instead of that nothing was found."""
+    """Print the anomalies. If there was too little data to evaluate, say that instead of reporting none."""
     for index, each in enumerate(found["anomalies"]):
         if index:
             print_line("")

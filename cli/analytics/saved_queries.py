@@ -1,4 +1,4 @@
-"""`analytics query` and `analytics dashboard`: put, list, show, delete."""
+"""The `analytics query` and `analytics dashboard` commands: put, list, show and delete."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ from thaiyyal.client import ApiError
 
 _FIELDS: Final = ("title", "panels")
 _SERVER_FIELDS: Final = ("name", "revision", "changed_at", "changed_by")
-_CONCURRENT_PANELS: Final = 2  # as many queries as a tenant has at a time
+_CONCURRENT_PANELS: Final = 2  # Matches a tenant's limit on concurrent queries.
 _panel_rows_max: Final = 50
 _BAR_WIDTH: Final = 30
 
@@ -68,7 +68,10 @@ dashboard_command = CommandGroup(
 def put_query_command(
     name: str, query: str | None, file: str | None, about: str | None, addresses: list[str], as_json: bool
 ) -> None:
-    """Keep QUERY under NAME; `-` reads it from standard input. It is checked, and not run."""
+    """Save QUERY under NAME.
+
+    Use `-` to read the query from standard input. It is validated but not run.
+    """
     if (query is None) == (file is None) or file == "":
         raise click.UsageError("give one of these: a query, - for standard input, --file FILE")
     sql = read_query(query, file)
@@ -96,7 +99,7 @@ async def _current_description(analytics: Analytics, name: str) -> str:
 @node_option
 @json_option
 def list_queries_command(addresses: list[str], as_json: bool) -> None:
-    """The saved queries."""
+    """List the saved queries."""
     queries = call_analytics(addresses, lambda analytics: analytics.queries())
     if as_json:
         print_json({"items": queries})
@@ -112,7 +115,10 @@ def list_queries_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_query_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Print the text of a saved query; `analytics sql --saved NAME` runs it."""
+    """Print the SQL of a saved query.
+
+    To run it, use `analytics sql --saved NAME`.
+    """
     found = call_analytics(addresses, lambda analytics: analytics.query(name))
     if as_json:
         print_json(found)
@@ -129,7 +135,7 @@ def show_query_command(name: str, addresses: list[str], as_json: bool) -> None:
 @change_request_options
 @node_option
 def delete_query_command(name: str, addresses: list[str]) -> None:
-    """Forget a query that no dashboard shows."""
+    """Delete a saved query that no dashboard uses."""
     call_analytics(addresses, lambda analytics: analytics.delete_query(name))
     note(f"the query {one_line(name)} is deleted")
 
@@ -141,7 +147,7 @@ def delete_query_command(name: str, addresses: list[str]) -> None:
 @node_option
 @json_option
 def put_dashboard_command(name: str, file: str, addresses: list[str], as_json: bool) -> None:
-    """Keep the dashboard of FILE, JSON or YAML, under NAME.
+    """Save the dashboard in FILE (JSON or YAML) under NAME.
 
     \b
       title: The week
@@ -173,7 +179,7 @@ def put_dashboard_command(name: str, file: str, addresses: list[str], as_json: b
 @node_option
 @json_option
 def list_dashboards_command(addresses: list[str], as_json: bool) -> None:
-    """The dashboards."""
+    """List the dashboards."""
     found = call_analytics(addresses, lambda analytics: analytics.dashboards())
     if as_json:
         print_json({"items": found})
@@ -202,7 +208,10 @@ def show_dashboard_command(
     addresses: list[str],
     as_json: bool,
 ) -> int:
-    """Run the panels of a dashboard. Exit status 1 when one of them is refused."""
+    """Run a dashboard's panels and print the results.
+
+    The exit status is 1 if any panel's query is rejected.
+    """
     dashboard = call_analytics(addresses, lambda analytics: analytics.dashboard(name))
     if definition:
         panels = [{k: v for k, v in panel.items() if v is not None} for panel in dashboard["panels"]]
@@ -243,7 +252,7 @@ async def _run_panels(
     try:
         async with asyncio.TaskGroup() as group:
             runs = [group.create_task(run(panel)) for panel in dashboard["panels"]]
-    except ExceptionGroup as failed:  # the node is gone, for all of them
+    except ExceptionGroup as failed:  # The node is unreachable, which affects every panel.
         raise failed.exceptions[0] from None
     return [each.result() for each in runs]
 
@@ -255,7 +264,7 @@ def _result_object(result: Rows | ApiError) -> dict[str, Any]:
 
 
 def _print_panel(panel: JsonObject, result: Rows | ApiError) -> None:
-    """Lines are drawn by the console alone; here they are a table, as is what does not fit its form."""
+    """Print one panel. Line charts, which only the console draws, and results of the wrong shape become tables."""
     print_line(panel["title"], "bold underline")
     if isinstance(result, ApiError):
         print_line(f"refused: {reword_api_error(result.detail or result.title)} ({result.code})", "red")
@@ -280,7 +289,7 @@ def _print_panel(panel: JsonObject, result: Rows | ApiError) -> None:
 @change_request_options
 @node_option
 def delete_dashboard_command(name: str, addresses: list[str]) -> None:
-    """Forget a dashboard. The saved queries that it shows stay."""
+    """Delete a dashboard, but not the saved queries that it uses."""
     call_analytics(addresses, lambda analytics: analytics.delete_dashboard(name))
     note(f"the dashboard {one_line(name)} is deleted")
 

@@ -1,4 +1,4 @@
-"""`analytics goal`: put, list, show, delete."""
+"""The `analytics goal` commands, which manage SLOs: put, list, show and delete."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ def _share(context: click.Context, parameter: click.Parameter, text: str) -> flo
     return float(share)
 
 
-class _DurationType(click.ParamType):  # type: ignore[type-arg]  # older releases of click know of none
-    """`500ms`, `60s`, `1h30m`, `4w` as seconds, from `least_s` to 366 days."""
+class _DurationType(click.ParamType):  # type: ignore[type-arg]  # Not generic in older click releases.
+    """A duration such as `500ms`, `60s`, `1h30m` or `4w`, from `least_s` to 366 days."""
 
     name = "duration"
 
@@ -51,7 +51,7 @@ class _DurationType(click.ParamType):  # type: ignore[type-arg]  # older release
         self._least_s = least_s
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """As click."""
+        """Parse the duration into seconds."""
         try:
             seconds = duration_s(value)
         except ValueError:
@@ -65,7 +65,7 @@ class _DurationType(click.ParamType):  # type: ignore[type-arg]  # older release
 
 
 def span_text(seconds: float) -> str:
-    """Exactly, as it can be typed."""
+    """Format a duration exactly, in a form that the options accept."""
     for size, unit in ((_DAY_S, "d"), (3600, "h"), (60, "m")):
         if seconds % size == 0 and seconds > 60:
             return f"{seconds // size:.0f}{unit}"
@@ -78,7 +78,7 @@ def span_text(seconds: float) -> str:
 @json_option
 @click.pass_context
 def goal_command(context: click.Context, all_tenants: bool, addresses: list[str], as_json: bool) -> None:
-    """Goals of workflows, with their budgets and how fast these burn: put, list, show, delete."""
+    """Manage workflow SLOs, with their error budgets and burn rates."""
     if context.invoked_subcommand is None:
         _list(addresses, all_tenants=all_tenants, as_json=as_json)
     elif any(
@@ -93,7 +93,10 @@ def goal_command(context: click.Context, all_tenants: bool, addresses: list[str]
 @node_option
 @json_option
 def list_command(all_tenants: bool, addresses: list[str], as_json: bool) -> None:
-    """The goals, and how each stands. A burn rate of 1 uses up the budget just in time."""
+    """List SLOs and their status.
+
+    At a burn rate of 1, the error budget lasts exactly as long as the SLO's period.
+    """
     _list(addresses, all_tenants=all_tenants, as_json=as_json)
 
 
@@ -137,7 +140,7 @@ def _budget(status: JsonObject) -> str:
 
 
 def slo_state(slo: JsonObject) -> str:
-    """`burning`; `missed`, its budget is spent; `met`; `idle`, without executions."""
+    """Return `burning`, `missed` (the error budget is spent), `met`, or `idle` (no executions)."""
     if slo["burning"]:
         return "burning"
     if not slo["standing"]["executions"]:
@@ -146,7 +149,7 @@ def slo_state(slo: JsonObject) -> str:
 
 
 def notify_problem(slo: JsonObject) -> str:
-    """Why nobody is told of a breach that goes on; empty where all is well."""
+    """Return why the notification for an ongoing breach failed, or "" if it did not."""
     breach = slo["breach"]
     if not breach or breach["until"] or not breach["problem"]:
         return ""
@@ -171,7 +174,7 @@ def _terms(slo: JsonObject) -> str:
 @node_option
 @json_option
 def put_command(name: str, addresses: list[str], as_json: bool, **terms: Any) -> None:
-    """Set a goal for the registered workflow NAME, or replace it.
+    """Create or replace an SLO for the registered workflow NAME.
 
     \b
       thaiyyal-node analytics goal put order --within 60s --share 99% \\
@@ -206,7 +209,7 @@ def _progress_text(status: JsonObject) -> str:
 @node_option
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """One goal: how it is missed, its burn rates, and its last breach."""
+    """Show an SLO's misses, burn rates and most recent breach."""
     slo = call_analytics(addresses, lambda analytics: analytics.goal(name))
     if as_json:
         print_json(slo)
@@ -257,7 +260,7 @@ def _print_slo(slo: JsonObject) -> None:
 @change_request_options
 @node_option
 def delete_command(name: str, addresses: list[str]) -> None:
-    """Forget a goal."""
+    """Delete an SLO."""
     call_analytics(addresses, lambda analytics: analytics.delete_goal(name))
     note(f"the goal {one_line(name)} is deleted")
 

@@ -1,4 +1,4 @@
-"""`analytics sql`, and what helps to write one: `tables` and `workflows`."""
+"""The `analytics sql` command, and the `tables` and `workflows` commands that help to write a query."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from thaiyyal.api.analytics.queries import Analytics, Rows
 from thaiyyal.files import in_json
 
 _EXAMPLE: Final = "select count(*) from executions"
-_BLANK: Final = " \t\n\x1a"  # the last is the end of a file to old programs of Windows
+_BLANK: Final = " \t\n\x1a"  # Old Windows programs end files with Ctrl-Z.
 _COMMENT: Final = re.compile(r"--(?![\w-]+=)[^\n]*\n")
 
 file_option = click.option(
@@ -42,15 +42,18 @@ param_option = click.option(
 
 
 class SqlArgumentCommand(click.Command):
-    """A query may begin with a comment, `-- …`, which is no option."""
+    """A command whose SQL argument may start with a `-- …` comment without being parsed as an option."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """A blank before it hides it from click; `query_given` takes that off."""
+        """Hide a leading comment from click by prefixing a space, which `read_query` removes."""
         return super().parse_args(ctx, [f" {each}" if _COMMENT.match(each) else each for each in args])
 
 
 def read_query(text: str | None, file: str | None) -> str:
-    """Of the argument, or of --file; exactly one of them is given. An argument may be `-`, or name a file."""
+    """Return the SQL from the argument or from --file. Exactly one must be given.
+
+    The argument may also be `-` or a file name.
+    """
     if text is not None and (text == "-" or _names_a_file(text)):
         text, file = None, text
     elif text is not None:
@@ -67,7 +70,7 @@ def _names_a_file(text: str) -> bool:
 
 
 def parameter_values(params: InputPairs | None) -> dict[str, Any]:
-    """By their names without `$`."""
+    """Return the parameter values by name, without a leading `$`."""
     return {name.removeprefix("$"): value for name, value in (params or {}).items()}
 
 
@@ -92,8 +95,8 @@ def sql_command(
 ) -> None:
     """Run one SELECT on the tables executions, steps and waits.
 
-    QUERY is in the dialect of DuckDB; `-` reads it from standard input. `thaiyyal-node analytics tables` has the
-    columns.
+    QUERY uses the DuckDB dialect. Use `-` to read it from standard input. `thaiyyal-node analytics tables` describes
+    the columns.
 
     \b
       thaiyyal-node analytics sql -p w=order \\
@@ -125,7 +128,7 @@ def sql_command(
 
 
 def rows_object(found: Rows) -> dict[str, Any]:
-    """As the API has it."""
+    """Return a query result in the API's JSON format."""
     fresh = {
         "complete_until": found.complete_until,
         "gaps": found.gaps,
@@ -136,7 +139,7 @@ def rows_object(found: Rows) -> dict[str, Any]:
 
 
 def print_rows(found: Rows, rows: Sequence[Sequence[Any]]) -> None:
-    """Some of its rows, for people."""
+    """Print the given rows of a result as an aligned table."""
     indexes = range(len(found.columns))
     left = [at for at in indexes if any(row[at] is not None and not is_number(row[at]) for row in rows)]
     print_columns(
@@ -145,12 +148,12 @@ def print_rows(found: Rows, rows: Sequence[Sequence[Any]]) -> None:
 
 
 def is_number(cell: Any) -> bool:
-    """`true` is none."""
+    """Return whether a cell is a number. Booleans are not."""
     return type(cell) in (int, float)
 
 
 def cell_text(cell: Any) -> str:
-    """For people: a fraction to the microsecond of the tables."""
+    """Format a cell for display. Floats get up to six decimal places, matching the tables' microseconds."""
     if isinstance(cell, float) and abs(cell) < 1e15:
         return f"{cell:.6f}".rstrip("0").removesuffix(".") if abs(cell) >= 1e-6 else f"{cell + 0.0:.3g}"
     return "NULL" if cell is None else _exact(cell)
@@ -161,7 +164,7 @@ def _exact(cell: Any) -> str:
 
 
 def _print_csv(found: Rows) -> None:
-    """The headings are a row like the others: two columns may have one name."""
+    """Print a result as CSV. The header is written as an ordinary row, because column names may repeat."""
     lines = [[column.name for column in found.columns], *found.rows]
     indexes = [str(index) for index in range(len(found.columns))]
     rows = [dict(zip(indexes, map(_csv_cell, line), strict=True)) for line in lines]
@@ -178,7 +181,7 @@ def _csv_cell(cell: Any) -> Any:
 @node_option
 @json_option
 def tables_command(table: str | None, addresses: list[str], as_json: bool) -> None:
-    """The tables; with TABLE its columns, and what each means."""
+    """List the analytics tables, or describe the columns of TABLE."""
     tables = {each["name"]: each for each in call_analytics(addresses, lambda analytics: analytics.tables())}
     if table is None:
         if as_json:
@@ -207,7 +210,7 @@ def tables_command(table: str | None, addresses: list[str], as_json: bool) -> No
 @node_option
 @json_option
 def workflows_command(addresses: list[str], as_json: bool) -> None:
-    """The workflows and imported logs that the tables have executions of."""
+    """List the workflows and imported logs in the analytics tables."""
     found = call_analytics(addresses, lambda analytics: analytics.workflows())
     if as_json:
         print_json(found)

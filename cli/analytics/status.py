@@ -1,4 +1,4 @@
-"""`analytics status`."""
+"""The `analytics status` command."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from thaiyyal.api.analytics.queries import JsonObject
 @node_option
 @json_option
 def status_command(addresses: list[str], as_json: bool) -> None:
-    """How the tables are on each voter: how fresh, how big, and what they lack."""
+    """Show the freshness, size and gaps of each voter's tables."""
     voters = call_analytics(addresses, lambda analytics: analytics.status())
     if as_json:
         print_json({"voters": voters})

@@ -1,0 +1,5 @@
+"""The `decisions` command, for change requests and approval steps. Start with commands/decisions.py.
+
+change_request_output.py   summaries and diffs of change requests
+forms.py                   prints an approval's form and submits the answer
+"""

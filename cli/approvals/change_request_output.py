@@ -1,4 +1,4 @@
-"""Calls that wait until others have agreed, as people read them."""
+"""Formats change requests, which are API calls that wait for another person's approval."""
 
 from __future__ import annotations
 
@@ -33,17 +33,17 @@ _OPERATION_PHRASES: Final = {
     "originalExecute": "starts",
     "originalExecuteSaved": "starts",
 }
-"""Of operations whose names do not say it."""
+"""Descriptions of the operations whose names are not self-explanatory."""
 _REPLACEMENT_FIELDS: Final = {"registerWorkflow": "workflow", "putRules": "text", "putClusterRules": "text"}
-"""Of operations whose body has more than what takes the place of `before`: the field that does."""
+"""The body field that replaces `before`, for operations whose body also has other fields."""
 _SIGNATURE_FIELDS: Final = ("file", "signatures")
-"""Of a signed workflow. The node has checked that `workflow` and `signers` are what they say."""
+"""Body fields of a signed workflow. The node has already verified `workflow` and `signers` against them."""
 _PRECONDITION_FIELDS: Final = ("if_revision", "key")
-"""Fields of a body that say when it is to be done, not what."""
+"""Body fields that are conditions for the change, not part of it."""
 
 
 def pending_approval_text(error: WaitsForAgreement) -> str:
-    """`payout waits for 1 of finance: rq-17, until tomorrow 14:02`"""
+    """Return a line such as `payout waits for 1 of finance: rq-17, until tomorrow 14:02`."""
     thing = error.thing.removeprefix("workflow ")
     thing = "this" if thing.startswith("the ") else thing
     until = local_time_text(error.until)
@@ -51,14 +51,14 @@ def pending_approval_text(error: WaitsForAgreement) -> str:
 
 
 def print_pending_approval(error: WaitsForAgreement, *, before: str = "") -> None:
-    """That on standard error, after why it could not go ahead."""
+    """Print the pending approval on standard error, after the reason why `--urgent` was rejected, if any."""
     if error.not_urgent:
         click.echo(f"{before}it cannot go ahead: {one_line(error.not_urgent)}", err=True)
     click.echo(before + pending_approval_text(error), err=True)
 
 
 def next_steps_text(error: WaitsForAgreement) -> str:
-    """For whoever has sent it."""
+    """Return instructions for the requester on how to wait for the request or withdraw it."""
     then = (
         "It is not kept: when they have agreed, run the same command again, within a day."
         if error.send_again
@@ -71,22 +71,22 @@ def next_steps_text(error: WaitsForAgreement) -> str:
 
 
 def still_open_text(error: WaitsForAgreement) -> str:
-    """For whoever has stopped waiting for it."""
+    """Return the message for a requester who has stopped waiting for approval."""
     return f"{error.request} stays open. {next_steps_text(error)}"
 
 
 def approval_due_text(decision: ChangeRequest) -> str:
-    """Of a call that went ahead as urgent."""
+    """Describe an urgent call that has been executed and still needs approval."""
     return f"done, and needs the agreement of {required_approvers_text(decision)}"
 
 
 def required_approvers_text(decision: ChangeRequest) -> str:
-    """`1 of finance, until tomorrow 14:02`"""
+    """Return a phrase such as `1 of finance, until tomorrow 14:02`."""
     return one_line(f"{' and '.join(decision.waits_for)}, until {local_time_text(decision.until)}")
 
 
 def created_resource_text(decision: ChangeRequest) -> str:
-    """`execution 0001a2…`: what a call of one's own has started or made; empty where nothing is known."""
+    """Name the resource that the caller's own request created (`execution 0001a2…`), or return "" if unknown."""
     body = (decision.answer or {}).get("body")
     if not isinstance(body, dict):
         return ""
@@ -98,7 +98,7 @@ def created_resource_text(decision: ChangeRequest) -> str:
 
 
 def local_time_text(time: str, now: datetime | None = None) -> str:
-    """`14:02`, `tomorrow 14:02` or `Fri 2026-12-25 14:02`, on the clocks of this machine."""
+    """Format a timestamp in local time: `14:02`, `tomorrow 14:02` or `Fri 2026-12-25 14:02`."""
     moment, today = datetime.fromisoformat(time).astimezone(), (now or datetime.now(UTC)).astimezone().date()
     if moment.date() == today:
         return f"{moment:%H:%M}"
@@ -106,7 +106,7 @@ def local_time_text(time: str, now: datetime | None = None) -> str:
 
 
 def describe_change_request(decision: ChangeRequest) -> str:
-    """`ann registers payout`. A login that is none of the company's issuer keeps its kind."""
+    """Return a summary such as `ann registers payout`. Logins other than SSO keep their type prefix."""
     name = decision.by.removeprefix("jwt:")
     return f"{decision.by if ':' in name else name} {_describe_action(decision)}"
 
@@ -127,7 +127,10 @@ def _describe_action(decision: ChangeRequest) -> str:
 
 
 def change_text(decision: ChangeRequest) -> str:
-    """`1 step changed`: what is new in a call that was asked for as a whole; empty where its name says all."""
+    """Summarize the change, such as `1 step changed`, for a request that was fetched with its body.
+
+    The result is empty if the operation's name already describes the change.
+    """
     body, before = _request_body(decision), decision.raw.get("before")
     if decision.operation == "grantRole":
         return _role_text(body) if body else ""
@@ -140,13 +143,13 @@ def change_text(decision: ChangeRequest) -> str:
 
 
 def _move_text(move: Mapping[str, Any]) -> str:
-    """`live from version 7 to version 8`"""
+    """Describe a label move, such as `live from version 7 to version 8`."""
     old, new = (f"version {move[end]}" if move[end] else "nothing" for end in ("from_version", "to_version"))
     return f"{move['label']} from {old} to {new}"
 
 
 def _role_text(body: Mapping[str, Any]) -> str:
-    """`admin for 2 h, for INC-812`"""
+    """Describe a requested grant: its role, grantee, workflows, duration and reason."""
     text = str(body.get("role"))
     if body.get("who"):
         text += f" for {body['who']}"
@@ -162,7 +165,10 @@ _UNITS: Final = ((86400, "d"), (3600, "h"), (60, "min"))
 
 
 def _name_in_path(decision: ChangeRequest) -> str:
-    """Which execution, schedule or value: a rule knows only its workflow, or the tenant."""
+    """Return the execution, schedule or key that the request path names.
+
+    The request's `thing` lacks it, because a policy sees only the workflow or the tenant.
+    """
     parts = decision.raw.get("request", {}).get("path", "").partition("?")[0].split("/")
     index = 4 if parts[2:3] in (["access"], ["cluster"], ["encryption"]) else 3
     name = unquote(parts[index]) if parts[1:2] == ["v1"] and len(parts) > index else ""
@@ -184,7 +190,7 @@ def _steps_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
 
 
 def _steps_of(workflow: Mapping[str, Any]) -> dict[str, Any]:
-    """By id. What waits has not been checked yet, and may be anything."""
+    """Return the steps by id. A pending definition has not been validated, so it may have any shape."""
     steps = workflow.get("nodes")
     if not isinstance(steps, list):
         return {}
@@ -192,7 +198,10 @@ def _steps_of(workflow: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _lacks_previous_value(decision: ChangeRequest) -> bool:
-    """What it was to replace is not known any more; of a workflow that went ahead as urgent it is."""
+    """Return whether the value that the request was to replace is no longer known.
+
+    It remains known for a workflow that was registered as urgent.
+    """
     return decision.has_ended or (decision.was_done and decision.raw.get("before") is None)
 
 
@@ -202,8 +211,10 @@ def _request_body(decision: ChangeRequest) -> Mapping[str, Any]:
 
 
 def change_request_diff(decision: ChangeRequest) -> Iterable[str]:
-    """Lines of a unified diff from what is there to what would be; else the body as it was sent. Nothing in them is
-    invisible, or moves the cursor."""
+    """Return a unified diff from the current to the proposed value, or else the request body as sent.
+
+    Invisible and control characters are escaped.
+    """
     return map(escape_invisible, _difference(decision))
 
 
@@ -239,7 +250,7 @@ def _difference(decision: ChangeRequest) -> Iterable[str]:
 def _align_fields(
     before: Mapping[str, Any], after: Mapping[str, Any]
 ) -> tuple[dict[str, Any], dict[str, Any]]:
-    """With their fields in one order."""
+    """Return both mappings with their fields in the same order."""
     names = [name for name in {**before, **after} if name in before or name not in _PRECONDITION_FIELDS]
     return dict(before), {name: after[name] for name in names if name in after}
 
@@ -250,7 +261,7 @@ def _diff_lines(what: str, request: str, before: Any, after: Any) -> list[str]:
 
 
 def _lines(value: Any) -> list[str]:
-    """They end where a node sees their end, and nowhere else."""
+    """Split a value into lines, using only the line breaks that a node recognizes."""
     if value is None or value in ("", {}):
         return []
     text = value if isinstance(value, str) else json_text(value, indent=2)
@@ -258,7 +269,7 @@ def _lines(value: Any) -> list[str]:
 
 
 def escape_invisible(text: str) -> str:
-    """What somebody is to agree to: characters that steer a terminal, turn text around or show nothing are spelled."""
+    """Escape control, bidirectional and invisible characters, so that approvers see exactly what they approve."""
     return "".join(
         ascii(each)[1:-1] if each != "\t" and unicodedata.category(each) in _INVISIBLE_CATEGORIES else each
         for each in text

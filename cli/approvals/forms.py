@@ -1,4 +1,4 @@
-"""The question of an approval on a terminal, and what is typed to answer it."""
+"""Prints an approval and its form, and submits the answer given on the command line."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from thaiyyal.client import ApiError, Client, Execution
 from thaiyyal.files import File
 
 _LINES_MAX: Final = 60
-"""Of one value; `--json` has all of it."""
+"""The most lines printed for one value. `--json` shows the whole value."""
 _CONVERSATION_PHRASES: Final = {
     "asked_back": "{by} asked back",
     "replied": "{by} replied",
@@ -29,7 +29,7 @@ _CONVERSATION_PHRASES: Final = {
 
 
 def print_approval(approval: ApprovalDetails) -> None:
-    """All that somebody needs to answer it, and what has been said."""
+    """Print everything that an approver needs in order to answer, including the conversation so far."""
     console = out_console()
     title = escape_invisible(approval.title or f'approval "{approval.step}"')
     console.print(
@@ -75,7 +75,7 @@ def _rows(approval: ApprovalDetails) -> Iterator[tuple[str, list[str]]]:
 
 
 def verdict_text(answer: Mapping[str, Any]) -> str:
-    """`approved`, `rejected`, `chose voucher`."""
+    """Describe an answer: `approved`, `rejected` or, for example, `chose voucher`."""
     if answer.get("choice") is not None:
         return f"chose {answer['choice']}"
     return "approved" if answer.get("approved") else "rejected"
@@ -111,7 +111,7 @@ def _field_text(name: str, field: Mapping[str, Any]) -> str:
 
 
 def answer_command_text(approval: ApprovalDetails) -> str:
-    """The command, with the fields that every answer needs."""
+    """Return the command that answers the approval, with its required fields."""
     needed = [
         name for name, field in approval.form.items() if field.get("required") and "default" not in field
     ]
@@ -121,7 +121,7 @@ def answer_command_text(approval: ApprovalDetails) -> str:
 
 
 def option_for(approval: ApprovalDetails, name: str) -> str:
-    """How a field of the form is given."""
+    """Return the command-line option that sets a form field."""
     is_file = approval.form[name].get("type") == "bytes"
     return f"--file {_shell_quote(name)}=PATH" if is_file else f"--field {_shell_quote(name)}=VALUE"
 
@@ -131,14 +131,14 @@ def _shell_quote(word: str) -> str:
 
 
 class ApprovalInput(NamedTuple):
-    """What the options say of an answer."""
+    """The fields, files and comment of an answer, as given by command-line options."""
 
     pairs: InputPairs | None
     files: Mapping[str, File]
     comment: str
 
     def fields(self, form: Mapping[str, Any]) -> dict[str, Any]:
-        """What the form takes as a string stays the text that was typed."""
+        """Merge the options into form values. Fields declared as strings keep the exact text that was typed."""
         fields = apply_declared_types(self.pairs, {"inputs": {"comment": {"type": "string"}, **form}}) or {}
         comment = {"comment": self.comment} if self.comment else {}
         for option, given in (("--file", self.files), ("--comment", comment)):
@@ -149,7 +149,7 @@ class ApprovalInput(NamedTuple):
 
 
 async def find_approval(client: Client, id: str) -> ApprovalDetails | None:
-    """None: no step of this name has asked."""
+    """Return the approval with this id, or None if no such step has requested one."""
     try:
         return await client.decisions.question(id)
     except ValueError as error:
@@ -161,11 +161,11 @@ async def find_approval(client: Client, id: str) -> ApprovalDetails | None:
 
 
 async def submit_answer(client: Client, id: str, choice: str, given: ApprovalInput) -> tuple[Execution, str]:
-    """Send an answer; with what has become of it, for people."""
+    """Submit an answer, and return the execution and a description of the outcome."""
     approval = await find_approval(client, id)
     if not parse_approval_step_id(id)[2] and (approval is None or approval.status != "waiting"):
         return await _answer_by_signal(client, id, choice, given)
-    approval = approval or await client.decisions.question(id)  # the node says what is wrong
+    approval = approval or await client.decisions.question(id)  # Raises the node's own error.
     if choice not in (approval.choices or DEFAULT_CHOICES):
         raise click.UsageError(
             f"{choice!r} is none of its choices; answer with: {answer_command_text(approval)}"
@@ -180,9 +180,8 @@ async def submit_answer(client: Client, id: str, choice: str, given: ApprovalInp
             )
         raise
     waits = approval.needed > 1 and approval.signal in execution.raw["signal"]["waits"]
-    if (
-        waits and (now := await find_approval(client, id)) is not None
-    ):  # other items may wait for the same signal
+    # other items may wait for the same signal
+    if waits and (now := await find_approval(client, id)) is not None:
         waits = now.status == "waiting"
     return execution, _describe_outcome(approval.payload(choice), waits=waits)
 
@@ -190,7 +189,7 @@ async def submit_answer(client: Client, id: str, choice: str, given: ApprovalInp
 async def _answer_by_signal(
     client: Client, id: str, choice: str, given: ApprovalInput
 ) -> tuple[Execution, str]:
-    """The name is that of a signal: for a step that will wait, or for whichever waits for it."""
+    """Treat the name in `id` as a signal name, and send the answer to any step that waits or will wait for it."""
     execution_id, signal = parse_approval_id(id)
     chosen = {"approved": choice == "approved"} if choice in DEFAULT_CHOICES else {"choice": choice}
     execution = await client.signal(execution_id, signal, {**given.fields({}), **chosen}, require_path=True)

@@ -1,4 +1,4 @@
-"""`--ca`: the certificates by which a command checks what a cluster has signed."""
+"""The `--ca` option, which names the CA certificates that verify a cluster's signatures."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ ca_option: Final = click.option(
 
 
 def read_authorities(files: tuple[Path, ...], *, otherwise: str = "") -> list[Any]:
-    """`otherwise`: what else one can do without any. Raises exits.Stop."""
+    """Read the CA certificates from `files`, or from the default data directory.
+
+    Raises `exits.Stop` if there are none. `otherwise` is appended to that message to suggest an alternative.
+    """
     from node.features.audit.log.verification import export_verifier
 
     if not files and not _CA.exists():

@@ -1,4 +1,4 @@
-"""`audit status`, `audit seal`, `audit prove`."""
+"""The `audit status`, `audit seal` and `audit prove` commands."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ from cli.ui.output import note, print_json
 @node_option
 @json_option
 def status_command(addresses: list[str], as_json: bool) -> None:
-    """Show how far the log reaches: its segments, the disk, the archive, the last outside time, what is gone."""
+    """Show the state of the audit log.
+
+    The output covers segments, disk usage, the archive, the latest trusted timestamp and missing records.
+    """
     status = call_node(addresses, lambda client: client.audit.status())
     if as_json:
         print_json(status)
@@ -70,7 +73,10 @@ def _failure_suffix(part: Mapping[str, Any]) -> str:
 @node_option
 @json_option
 def seal_command(addresses: list[str], as_json: bool) -> None:
-    """End the open segment before its hour does, so that it is time-stamped and archived."""
+    """Finalize the open segment now, instead of at the end of the hour.
+
+    The segment is then timestamped and archived.
+    """
     segment = call_node(addresses, lambda client: client.audit.seal())
     if as_json:
         print_json(segment)
@@ -82,11 +88,11 @@ def seal_command(addresses: list[str], as_json: bool) -> None:
 @click.argument("number", type=click.IntRange(1, 2**63 - 1))
 @node_option
 def prove_command(number: int, addresses: list[str]) -> None:
-    """Print the proof that record NUMBER is in the log; it shows no other record.
+    """Print a proof that record NUMBER is in the log.
 
-    `audit verify` checks it, and so does the `verify.py` of an archive.
+    The proof reveals no other record. Check it with `audit verify`, or with the `verify.py` script of an archive.
     """
     proof = call_node(addresses, lambda client: client.audit.prove(number))
-    click.echo(json.dumps(proof, separators=(",", ":")))  # ASCII: it is the same in any shell's encoding
+    click.echo(json.dumps(proof, separators=(",", ":")))  # ASCII is safe in any shell encoding.
     if not proof["segment"]["number"]:
         note("its segment is still open, so the proof has no outside time; `audit seal` ends the segment")

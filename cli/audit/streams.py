@@ -1,4 +1,4 @@
-"""`audit stream`: where the audit log is sent."""
+"""The `audit stream` commands, which forward the audit log to external systems."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from thaiyyal.api.audit.streams import Stream
 from thaiyyal.client import Client
 
 _FIRST_RESPONSE_TIMEOUT_S: Final = 3.0
-"""`put` waits so long for the receiver, to say how that went."""
+"""How long `put` waits for the receiver, so that it can report whether delivery works."""
 
 stream_command = CommandGroup(
     "stream",
@@ -55,13 +55,14 @@ stream_command = CommandGroup(
 @node_option
 @json_option
 def put_command(name: str, to: str, ca: str | None, addresses: list[str], as_json: bool, **more: Any) -> None:
-    """Make a stream, or replace what is said of one.
+    """Create a stream, or replace its settings.
 
     \b
       thaiyyal-node audit stream put siem --to syslog+tls://siem --ca ca.crt
       thaiyyal-node audit stream put lake --to https://lake/in --as ocsf
 
-    A new one begins now, and another keeps its place; --since sets either back.
+    A new stream starts at the current time, and an existing one keeps its position. Use --since to start either from an
+    earlier time.
     """
     bare, of = _split_name(name)
     pem = None if ca is None else read_text(ca)
@@ -91,7 +92,7 @@ async def _wait_for_first_response(client: Client, name: str, of: str | None) ->
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """Show the streams, how far behind they are, and what did not arrive."""
+    """List streams with their lag and any undelivered records."""
     streams = call_node(addresses, lambda client: client.audit.streams.list())
     if as_json:
         print_json({"streams": list(streams)})
@@ -111,7 +112,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show all of one stream."""
+    """Show the settings and delivery status of a stream."""
     bare, of = _split_name(name)
     stream = call_node(addresses, lambda client: client.audit.streams.get(bare, of=of))
     if as_json:
@@ -149,7 +150,7 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def pause_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Send nothing for now; the stream keeps its place."""
+    """Pause a stream. It keeps its position in the log."""
     bare, of = _split_name(name)
     stream = call_node(addresses, lambda client: client.audit.streams.pause(bare, of=of))
     report_result(
@@ -163,7 +164,7 @@ def pause_command(name: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Go on from its place."""
+    """Resume a stream from where it stopped."""
     bare, of = _split_name(name)
     stream = call_node(addresses, lambda client: client.audit.streams.resume(bare, of=of))
     report_result(f"the stream {name} goes on, {lag_text(stream)} behind", stream, as_json=as_json)
@@ -175,7 +176,7 @@ def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
 @change_request_options
 @node_option
 def delete_command(name: str, yes: bool, addresses: list[str]) -> None:
-    """Forget a stream and its place."""
+    """Delete a stream and its saved position."""
     bare, of = _split_name(name)
     confirm(f"Delete the stream {name}? Its receiver gets no more records.", yes)
     call_node(addresses, lambda client: client.audit.streams.delete(bare, of=of))
@@ -183,12 +184,12 @@ def delete_command(name: str, yes: bool, addresses: list[str]) -> None:
 
 
 def qualified_stream_name(stream: Stream) -> str:
-    """As the commands take it."""
+    """Return the stream's name in the form that commands accept: NAME or TENANT/NAME."""
     return f"{stream['of']}/{stream['name']}" if stream["of"] else str(stream["name"])
 
 
 def lag_text(stream: Stream) -> str:
-    """`412 records, 3 min`."""
+    """Describe a stream's lag, such as `412 records, 3 min`."""
     seconds = stream["behind_s"]
     units = (("d", 86_400), ("h", 3600), ("min", 60))
     unit, size = next(((unit, size) for unit, size in units if seconds >= 2 * size), ("s", 1))
@@ -196,7 +197,7 @@ def lag_text(stream: Stream) -> str:
 
 
 def describe_stream_problems(stream: Stream) -> list[str]:
-    """A line for each thing that somebody should know."""
+    """Return one line each for a stream's current failure, its rejected records and its lost records."""
     lines = [_problem(stream)] if stream["problem"] else []
     if refused := stream["refused"]:
         named = ", ".join(map(_refused, refused[-5:]))

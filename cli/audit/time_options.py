@@ -1,4 +1,4 @@
-"""Times in the commands that read the audit log."""
+"""The `--since` and `--until` options and timestamp conversion for commands that read the audit log."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from node.language.datetimes import parse_iso_datetime
 
 
 def _parse_time(context: click.Context, parameter: click.Parameter, value: str | None) -> float | None:
-    """`2h` (so long ago), `2026-12-17`, `2026-12-17T08:00:00+01:00` as Unix time; UTC where no zone is given."""
+    """Parse `2h` (ago), `2026-12-17` or `2026-12-17T08:00:00+01:00` as Unix time. The default zone is UTC."""
     if value is None:
         return None
-    if re.fullmatch("[12][0-9]{7}", value) is None:  # 20261217 is a day, not so many seconds
+    if re.fullmatch("[12][0-9]{7}", value) is None:  # 20261217 is a date, not a number of seconds.
         with suppress(ValueError):
             return datetime.now(UTC).timestamp() - duration_s(value)
     try:
@@ -34,5 +34,5 @@ until_option = click.option("--until", metavar="TIME", callback=_parse_time, hel
 
 
 def datetime_from_ms(at: int) -> datetime:
-    """Of a record or a seal."""
+    """Convert an audit timestamp, in Unix milliseconds, to a UTC datetime."""
     return datetime.fromtimestamp(at / 1000, UTC)

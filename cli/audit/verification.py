@@ -1,4 +1,4 @@
-"""`audit verify`: checks that need no node."""
+"""The `audit verify` command, which checks archives, proofs and exports offline."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ if TYPE_CHECKING:
 
 _CHAIN_ONLY: Final = " (or --chain-only, which finds damage but no forgery)"
 _FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
-_HEAD_BYTES: Final = 64 * 1024  # by which a file is told to be a proof or an export
+_HEAD_BYTES: Final = 64 * 1024  # Enough to distinguish a proof from an export.
 _EXPORT_PATTERN: Final = re.compile(r'^\{"hash":"|^\{"seal":(?!.*"segment":)', re.MULTILINE)
 _PROOF_PATTERN: Final = re.compile(r'"thaiyyal-(proof|segment)-|"authorities"\s*:')
 
 
 def verify_export_file(file: Path, authorities: Any) -> Any:
-    """What an export has. Raises ChainBroken."""
+    """Verify an export and return a summary of its contents. Raises `ChainBroken` if it is not intact."""
     from node.features.audit.log.verification.export_verifier import verify
 
     with file.open("rb") as source:
@@ -92,12 +92,13 @@ def verify_command(
     chain_only: bool,
     as_json: bool,
 ) -> None:
-    """Check an archive, a proof or an export without a node: was a record changed, moved, added or removed?
+    """Check an archive, a proof or an export for tampering, offline.
 
-    An archive is a directory or s3://BUCKET/PREFIX, a proof is what `audit prove` prints, an export what
-    `audit export` writes. The first fault is named; of what is sound it says what could not be checked.
+    The command detects records that were changed, moved, added or removed. An archive is a directory or
+    s3://BUCKET/PREFIX. A proof is the output of `audit prove`, and an export is the output of `audit export`. The
+    command reports the first fault. If it finds none, it lists anything that it could not check.
 
-    Exit status 1 when something is wrong, 2 when it cannot be checked.
+    The exit status is 1 if there is a fault, and 2 if the input cannot be checked.
     """
     if late_hours is not None and not 0 <= late_hours < math.inf:
         raise click.BadParameter("give a number of hours, 0 or more", param_hint="'--late'")
@@ -143,7 +144,7 @@ def _reject_options(what: str, options: Mapping[str, object]) -> None:
 def _verification_options(
     authorities: tuple[Path, ...], time_authorities: tuple[Path, ...], late_hours: float | None
 ) -> dict[str, Any]:
-    """Arguments of the checks of archives and proofs."""
+    """Return the keyword arguments for verifying an archive or a proof."""
     from node.features.audit.log.verification.common_checks import LATE_HOURS
 
     return {
@@ -154,7 +155,7 @@ def _verification_options(
 
 
 def _is_proof(source: str, head: bytes) -> bool:
-    """Or an export? Either may be damaged. Raises exits.Stop for what is neither."""
+    """Return True for a proof and False for an export, even a damaged one. Raises `exits.Stop` for other files."""
     from node.features.audit.log.verification.proof_verifier import detect_encoding
 
     if head.startswith(b"\x1f\x8b") or source.endswith((".seal.json", ".tsr", ".index")):
@@ -251,7 +252,7 @@ def _print_unchecked(texts: Iterable[str]) -> None:
 
 
 def _lines(file: IO[bytes], begin: bytes = b"") -> Iterator[bytes]:
-    """Of an export, of which `begin` has been read: it may come through a pipe."""
+    """Yield the lines of an export whose `head` was already read. The file may be a pipe, which cannot be rewound."""
     from node.features.audit.log.verification.export_verifier import LINE_BYTES_MAX
 
     yield from io.BytesIO(begin + file.readline(LINE_BYTES_MAX + 1))

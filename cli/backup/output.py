@@ -1,4 +1,4 @@
-"""Copies of a whole cluster: what a command says of one, and of one that cannot be used."""
+"""Prints summaries of backups, and reports backups that cannot be used."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 def run_or_exit(work: Callable[[], T]) -> T:
-    """What copies and directories are refused for is one line, not a traceback."""
+    """Call `work`, and turn a backup or directory error into a one-line message instead of a traceback."""
     from node.errors import ThaiyyalError
     from raft.errors import RaftError
 
@@ -29,7 +29,7 @@ def run_or_exit(work: Callable[[], T]) -> T:
 
 
 def creation_time(summary: Any) -> datetime:
-    """When a copy or a key file was made."""
+    """Return when a backup or key file was created."""
     return datetime.fromtimestamp(summary.header.created_at, UTC)
 
 

@@ -1,4 +1,4 @@
-"""Nodes of a cluster as people read them: a line for each, and what losses all of them survive."""
+"""Formats the table of cluster members and the cluster's fault tolerance."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ MEMBER_COLOURS: Final = {
 MEMBER_COLUMNS: Final = (
     "ID", "ADDRESS", "VOTE", "STATUS", "RUNNING", "LAG", "RTT", "VERSION", "QUEUES", "LABELS", "DETAIL",
 )  # fmt: skip
-# What says least on a narrow screen goes first; who it is, its vote, its status and why are always shown.
+# Columns to drop on a narrow screen, least useful first. ID, VOTE, STATUS and DETAIL are always shown.
 MEMBER_DROPS: Final = ("LABELS", "QUEUES", "VERSION", "RTT", "LAG", "RUNNING", "API", "ADDRESS")
 NO_REGION: Final = "no region"
 
 
 def member_rows(members: Sequence[Member], here: str = "") -> list[tuple[Any, ...]]:
-    """A line per node, as MEMBER_COLUMNS says. `here` is the id of the node that answered."""
+    """Return one row of `MEMBER_COLUMNS` for each node. `here` is the id of the node that responded."""
     short = short_ids([member.id for member in members])
     return [
         (
@@ -54,7 +54,7 @@ def member_rows(members: Sequence[Member], here: str = "") -> list[tuple[Any, ..
 
 
 def detail_text(member: Member) -> str:
-    """Of a node that drains, also when it is expected to be empty."""
+    """Return the DETAIL cell, including when a draining node is expected to be empty."""
     empty = member.expected_empty
     expected = f"expected to be empty {range_text(empty.earliest, empty.latest)}" if empty else ""
     return "; ".join(filter(None, (member.detail, expected)))
@@ -63,7 +63,7 @@ def detail_text(member: Member) -> str:
 def rows_with_capabilities(
     members: Sequence[Member], here: str, *, at: int
 ) -> tuple[list[str], list[tuple[Any, ...]]]:
-    """(columns, rows) with WALLS and RESERVED at that place."""
+    """Return (columns, rows) with the sandbox and reserved-resources columns inserted at index `at`."""
     words = {True: "yes", False: "no", None: ""}
     rows = zip(members, member_rows(members, here), strict=True)
     columns = [*MEMBER_COLUMNS[:at], "WALLS", "RESERVED", *MEMBER_COLUMNS[at:]]
@@ -75,7 +75,7 @@ def rows_with_capabilities(
 def with_regions(
     members: Sequence[Member], columns: Sequence[str], rows: Sequence[tuple[Any, ...]], *, at: int
 ) -> tuple[list[str], list[tuple[Any, ...]]]:
-    """(columns, rows) with REGION at that place, if a node names one."""
+    """Return (columns, rows) with a REGION column inserted at index `at`, if any node has a region."""
     if not any(member.region for member in members):
         return list(columns), list(rows)
     cells = [one_line(member.region or NO_REGION) + " (witness)" * member.witness for member in members]
@@ -84,7 +84,7 @@ def with_regions(
 
 
 def missing_sandbox_lines(members: Sequence[Member]) -> list[str]:
-    """Why nodes have no walls; those that lack the same in one line."""
+    """Explain why nodes have no sandbox, with one line for each reason."""
     short = short_ids([member.id for member in members])
     by_reason: dict[str, list[str]] = {}
     for member in members:
@@ -97,7 +97,7 @@ def missing_sandbox_lines(members: Sequence[Member]) -> list[str]:
 
 
 def reserved_text(member: Member) -> str:
-    """`cpu=1/8,memory=3/29.5GiB,gpu=0/1`: reserved, and offered."""
+    """Format reserved and offered resources, such as `cpu=1/8,memory=3/29.5GiB,gpu=0/1`."""
     from node.language.policies.resources import GIB, MEMORY
 
     words = []
@@ -111,7 +111,7 @@ def reserved_text(member: Member) -> str:
 
 
 def limits_lines(members: Sequence[Member]) -> list[str]:
-    """How nodes hold steps to their `resources`; those that do it alike in one line."""
+    """Describe how nodes enforce resource limits, grouping the nodes that do it the same way."""
     short = short_ids([member.id for member in members])
     by_why: dict[str, list[str]] = {}
     for member in members:
@@ -126,7 +126,7 @@ def limits_lines(members: Sequence[Member]) -> list[str]:
 
 
 def short_ids(ids: Sequence[str]) -> dict[str, str]:
-    """The shortest beginnings, of 6 characters at least, that name each node alone."""
+    """Map each node id to a unique prefix that is as short as possible, but at least 6 characters."""
     for length in range(6, max((len(node_id) for node_id in ids), default=6) + 1):
         short = {node_id: node_id[:length] for node_id in ids}
         if len(set(short.values())) == len(short):
@@ -135,12 +135,12 @@ def short_ids(ids: Sequence[str]) -> dict[str, str]:
 
 
 def vote_text(member: Member) -> str:
-    """`none` is the API's word for a worker."""
+    """Return the VOTE cell, showing the API's `none` as `worker`."""
     return "worker" if member.vote == "none" else member.vote
 
 
 def state_text(member: Member) -> str:
-    """Its status; of a node that is up and drains, that."""
+    """Return the STATUS cell. A live node shows whether it is draining, drained or paused."""
     if member.status == "up" and member.draining:
         return "drained" if member.drained else "draining"
     if member.status == "up" and member.paused:
@@ -149,7 +149,7 @@ def state_text(member: Member) -> str:
 
 
 def lag_text(member: Member) -> str:
-    """Entries of the log behind the leader; nothing for those who hold no log."""
+    """Return how many log entries the node lags the leader, or "" for the leader and nodes without a log."""
     return "" if member.lag_entries is None or member.vote == "leader" else str(member.lag_entries)
 
 
@@ -158,7 +158,7 @@ def _coloured(word: str) -> Text:
 
 
 def fault_tolerance_line(cluster: Cluster) -> str:
-    """In one line: how many losses are survived, and what the autopilot waits for."""
+    """Describe how many voter losses the cluster tolerates, and what the autopilot is waiting for."""
     if cluster.leader_id is None:
         return cluster.next or (
             f"no leader: {cluster.voters_live} of {cluster.voters} voters are seen, a majority of them has to reach "
@@ -182,7 +182,10 @@ def fault_tolerance_line(cluster: Cluster) -> str:
 
 
 def find_member(members: Sequence[Member], name: str) -> Member | None:
-    """The member that is meant; None when none is or several are: then the cluster says so itself."""
+    """Find a member by id, id prefix or address.
+
+    Return None if there is not exactly one match. The cluster then reports that error itself.
+    """
     exact = [member for member in members if name in (member.id, member.address)]
     found = exact or [member for member in members if member.id.startswith(name)]
     return found[0] if len(found) == 1 else None

@@ -1,4 +1,4 @@
-"""What it means for the loss of a region that a member goes: for `drain`, `leave` and `remove`."""
+"""Warns in `drain`, `leave` and `remove` if the cluster would no longer survive the loss of a region."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from thaiyyal.api.cluster import Member
 
 
 def is_regional_voter(member: Member | None) -> bool:
-    """Is it a voter that stands in one?"""
+    """Return whether the member is a voter that has a region."""
     return member is not None and bool(member.region) and member.vote in ("leader", "voter")
 
 
 def region_tolerance_warning(members: Sequence[Member], departing: Member) -> str:
-    """A sentence, with a space after it; "": no fewer losses are survived without it."""
+    """Return a warning with a trailing space, or "" if the departure does not reduce region fault tolerance."""
 
     def fatal(without: str) -> set[str]:
         return set(

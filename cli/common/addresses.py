@@ -1,4 +1,4 @@
-"""Addresses of nodes, as they are typed and shown."""
+"""Parses, formats and checks the host:port addresses of nodes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ _HOST_AND_PORT: Final = re.compile(r"(?:\[([0-9A-Fa-f:.%a-z]+)\]|([^:\s/\[\]]*))
 
 
 def parse_address(text: str, *, default_port: int | None = None) -> tuple[str, int]:
-    """`127.0.0.1:7410`, `:7410`, `[::1]:0`; the host alone where there is a default port. Raises ValueError."""
+    """Parse `127.0.0.1:7410`, `:7410` or `[::1]:0` into (host, port).
+
+    A bare host is accepted if there is a `default_port`. Raises `ValueError` for anything else.
+    """
     found = _HOST_AND_PORT.fullmatch(text.strip())
     if found is None:
         if text.count(":") > 1 and "[" not in text:
@@ -28,12 +31,15 @@ def parse_address(text: str, *, default_port: int | None = None) -> tuple[str, i
 
 
 def format_address(host: str, port: int) -> str:
-    """`host:port`, an IPv6 address in brackets."""
+    """Return `host:port`, with an IPv6 address in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def is_loopback(host: str) -> bool:
-    """Does this name or address stay on this machine? As node.settings has it, without loading the engine."""
+    """Return whether the host is a loopback name or address.
+
+    This repeats the check in `node.settings` to avoid importing the engine.
+    """
     try:
         return host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -41,7 +47,7 @@ def is_loopback(host: str) -> bool:
 
 
 def is_wildcard(host: str) -> bool:
-    """Does listening here mean every address of this machine?"""
+    """Return whether listening on this host means listening on every interface."""
     try:
         return ipaddress.ip_address(host).is_unspecified
     except ValueError:
@@ -49,12 +55,15 @@ def is_wildcard(host: str) -> bool:
 
 
 def loopback_towards(join: Sequence[str]) -> str:
-    """This machine's own address of the family that nodes on it have: one of the other family would not reach them."""
+    """Return the loopback address that has the same IP version as the local nodes in `join`.
+
+    An address of the other version could not reach them.
+    """
     return "::1" if any(parse_address(address)[0] == "::1" for address in join) else "127.0.0.1"
 
 
 def port_is_free(port: int, *, udp: bool = False) -> bool:
-    """Whether a server could listen there on loopback now."""
+    """Return whether a server could listen on this loopback port now."""
     try:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM if udp else socket.SOCK_STREAM) as probe:
             if not udp:

@@ -1,4 +1,4 @@
-"""`--wait` and `--urgent`: what a command does when others have to agree to its call."""
+"""The `--wait` and `--urgent` options, which control what a command does when its call needs approval."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from thaiyyal.api.approvals.decisions import ChangeRequest
 from thaiyyal.client import WaitsForAgreement, WhenHeld
 
 _APPROVAL_SETTINGS_KEY: Final = "cli.common.approval_options.when"
-"""Of the context: what the options say."""
+"""The key under which the click context stores the values of these options."""
 _reason_chars_max: Final = 1000
-"""A node takes no more; it would say so when the call waits already."""
+"""The node's limit. It is checked here because the node would check it only after the call is pending."""
 
 
 def change_request_options_with(wait_help: str) -> Callable[[Command], Command]:
-    """As `held_options`, for a command that has more to say about `--wait`."""
+    """Return a variant of `change_request_options` with custom help text for `--wait`."""
 
     def add(command: Command) -> Command:
         urgent = click.option(
@@ -39,7 +39,7 @@ def change_request_options_with(wait_help: str) -> Callable[[Command], Command]:
 
 
 def change_request_options(command: Command) -> Command:
-    """For every command that changes something. `ask` goes by them."""
+    """Add `--wait` and `--urgent` to a command that changes something. `call_node` applies them."""
     return change_request_options_with("Where others have to agree: wait for that, and go on.")(command)
 
 
@@ -49,13 +49,13 @@ run_options: Final = change_request_options_with(
 
 
 def is_mutating_command() -> bool:
-    """Has the present command these options?"""
+    """Return whether the current command has `--wait` and `--urgent`."""
     context = click.get_current_context(silent=True)
     return context is not None and _APPROVAL_SETTINGS_KEY in context.meta
 
 
 def current_approval_settings() -> WhenHeld:
-    """What the options of the present command say."""
+    """Return the current command's `--wait` and `--urgent` settings."""
     context = click.get_current_context(silent=True)
     found: WhenHeld | None = None if context is None else context.meta.get(_APPROVAL_SETTINGS_KEY)
     return found or WhenHeld()
@@ -81,7 +81,10 @@ def _store(context: click.Context, **said: Any) -> None:
 
 @contextmanager
 def reporting_approval_waits() -> Iterator[WhenHeld]:
-    """For a client that says what it waits for; and how to come back to it, when it is broken off."""
+    """Yield client settings that print each wait for approval.
+
+    If the block is interrupted, print how to resume waiting for each open request.
+    """
     open_requests: dict[str, WaitsForAgreement] = {}
 
     def on_wait(pending: WaitsForAgreement) -> None:

@@ -1,4 +1,4 @@
-"""Exit statuses of the command, and the exceptions that lead to them."""
+"""The exit statuses of the CLI, and the exception that ends a command with one."""
 
 from __future__ import annotations
 
@@ -9,9 +9,7 @@ import click
 from cli.ui.hints import with_node
 
 OK: Final = 0
-NOT_OK: Final = (
-    1  # an invalid workflow, an execution that did not complete, a failed check of `doctor`, a `no`
-)
+NOT_OK: Final = 1  # An invalid workflow, an incomplete execution, a failed `doctor` check, or a `no`.
 USAGE: Final = 2  # click's own status for bad arguments
 UNREACHABLE: Final = 3
 REFUSED: Final = 4
@@ -35,7 +33,7 @@ Exit status:
 
 
 class Stop(click.ClickException):
-    """Ends the command with one clear line and a status of ours."""
+    """Ends the command with a one-line message and one of the exit statuses above."""
 
     def __init__(self, message: str, status: int) -> None:
         super().__init__(with_node(message))

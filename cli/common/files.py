@@ -1,4 +1,4 @@
-"""Files that users give: workflows, inputs and single values, in JSON or YAML, in whatever encoding they were saved."""
+"""Reads user-supplied workflows, inputs and values, in JSON or YAML and in any common encoding."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from node.language.loading.json_positions import TextPosition
 from node.language.loading.source import SourceFormat, SourceInvalid, WorkflowSource, decode_text, read_source
 from thaiyyal.files import File
 
-# The node takes 10 MiB; a bigger file is refused here already, with its name.
+# A node accepts at most 10 MiB. Checking here lets the error name the file.
 file_bytes_max: Final = 10 * 1024 * 1024
-# Of a file that is a value.
+# The limit for a file that is sent as a value.
 value_bytes_max: Final = 64 * 1024 * 1024
 
 _STDIN_TAKEN_KEY: Final = "cli.common.files.standard_input_taken"
@@ -27,14 +27,17 @@ _FORMS: Final[dict[str, SourceFormat]] = {".json": "json", ".yaml": "yaml", ".ym
 
 
 class ParsedArgument(NamedTuple):
-    """A value that was typed, or stands in a file: as it is read, and its text."""
+    """A value from the command line or a file, in parsed form and as its original text."""
 
     value: Any
     text: str
 
 
 class InvalidDocumentFile(exits.Stop):
-    """A file is there, and holds no JSON or YAML, or no object. `place` is None where it is about all of it."""
+    """A file is not valid JSON or YAML, or does not contain an object.
+
+    `place` is None if the problem concerns the whole file.
+    """
 
     def __init__(self, path: str, reason: str, place: TextPosition | None) -> None:
         at = "" if place is None else f":{place.line}:{place.column}"
@@ -44,12 +47,12 @@ class InvalidDocumentFile(exits.Stop):
 
 
 def read_workflow_file(path: str) -> WorkflowSource:
-    """A workflow, `-` for standard input. Ends the command for what is no object."""
+    """Read a workflow from a file, or from standard input for `-`. Anything but an object ends the command."""
     return read_object(path, "a workflow is a JSON object")
 
 
 def read_object(path: str, expected: str) -> WorkflowSource:
-    """A JSON or YAML object. Ends the command for all else, with its place; what may be a misunderstanding is told."""
+    """Read a JSON or YAML object. Anything else ends the command with the location of the problem."""
     source = _read(path, read_text(path), _FORMS.get(Path(path).suffix.lower()))
     if not isinstance(source.value, dict):
         kind = {list: "an array", type(None): "nothing"}.get(type(source.value), "a single value")
@@ -58,7 +61,7 @@ def read_object(path: str, expected: str) -> WorkflowSource:
 
 
 def print_source_warnings(path: str, source: WorkflowSource) -> None:
-    """What was read as something else than its writer may have meant, on standard error."""
+    """Print warnings on standard error about values that may not have been parsed as the author intended."""
     for warning in source.warnings:
         click.echo(
             f"{path}:{warning.position.line}:{warning.position.column}: warning: {warning.message}", err=True
@@ -66,7 +69,10 @@ def print_source_warnings(path: str, source: WorkflowSource) -> None:
 
 
 def parse_argument(text: str) -> ParsedArgument:
-    """JSON where it is JSON, else the text. `@FILE`: what the file has; `@-`: standard input; `@@`: an at-sign."""
+    """Parse an argument as JSON, or keep it as text if it is not JSON.
+
+    `@FILE` reads a file, `@-` reads standard input, and a leading `@@` is a literal at-sign.
+    """
     if text.startswith("@@"):
         return ParsedArgument(text[1:], text[1:])
     if text.startswith("@"):
@@ -75,7 +81,7 @@ def parse_argument(text: str) -> ParsedArgument:
 
 
 def json_or_text(text: str) -> Any:
-    """JSON where it is JSON, else the text itself."""
+    """Parse the text as JSON, or return it unchanged if it is not JSON."""
     try:
         return _json(text)
     except (ValueError, RecursionError):
@@ -83,7 +89,7 @@ def json_or_text(text: str) -> Any:
 
 
 def json_value(text: str, option: str) -> Any:
-    """JSON and nothing else, `@FILE`, or `-` for standard input. Ends the command for what is none."""
+    """Parse an option that takes JSON, `@FILE`, or `-` for standard input. Invalid inline JSON ends the command."""
     if text == "-":
         text = "@-"
     if text.startswith("@"):
@@ -98,13 +104,13 @@ def json_value(text: str, option: str) -> Any:
 
 
 def file_value(path: str) -> File:
-    """A file as it is, with its name, and the type that its ending tells; `-` for standard input."""
+    """Read a file as a `File` value, with a media type guessed from its extension. `-` is standard input."""
     content = read_bytes(path, value_bytes_max)
     return File(content) if path == "-" else File(content, mimetypes.guess_type(path)[0], Path(path).name)
 
 
 def _value_in(path: str) -> ParsedArgument:
-    """A file whose name says JSON or YAML must be that; any other is JSON where it is JSON, else a text."""
+    """Read a value from a file. A JSON or YAML file must parse; any other file is tried as JSON, then as text."""
     text = read_text(path)
     form = _FORMS.get(Path(path).suffix.lower())
     if form is not None:
@@ -122,7 +128,7 @@ def _read(path: str, text: str, form: SourceFormat | None) -> WorkflowSource:
 
 
 def read_bytes(path: str, most: int) -> bytes:
-    """A file as it is; `-`: standard input. Ends the command for one that is not there, or has more."""
+    """Read a file, or standard input for `-`. End the command if it is unreadable or exceeds `most` bytes."""
     if not path:
         raise exits.Stop("@ names no file; a text that begins with an at-sign has two of them", exits.USAGE)
     try:
@@ -141,12 +147,12 @@ def read_bytes(path: str, most: int) -> bytes:
 
 
 def read_text(path: str) -> str:
-    """A text in whatever encoding it was saved; `-`: standard input. Ends the command for what is none."""
+    """Read and decode a text file, or standard input for `-`. End the command if it is not text."""
     return text_of(path, read_bytes(path, file_bytes_max))
 
 
 def text_of(path: str, content: bytes) -> str:
-    """As `read_text`, of what was read from there."""
+    """Decode content that was read from `path`, falling back to Windows-1252 with a warning."""
     try:
         return decode_text(content)
     except SourceInvalid as error:
@@ -161,7 +167,7 @@ def text_of(path: str, content: bytes) -> str:
 
 
 def take_standard_input() -> None:
-    """It can be read to its end once: whoever comes later would take nothing for what was given."""
+    """Claim standard input, and end the command if it is already claimed. A second reader would get no data."""
     meta = click.get_current_context().meta
     if _STDIN_TAKEN_KEY in meta:
         raise exits.Stop("standard input can be one thing only: give the others as files", exits.USAGE)
@@ -169,7 +175,7 @@ def take_standard_input() -> None:
 
 
 def _decode_cp1252(content: bytes) -> str | None:
-    """As spreadsheets in the west save what they call text. None for what is no text at all."""
+    """Decode as Windows-1252, which spreadsheets often use. Return None for content that is not text."""
     if b"\0" in content:
         return None
     try:
@@ -179,7 +185,7 @@ def _decode_cp1252(content: bytes) -> str | None:
 
 
 def _json(text: str) -> Any:
-    """As a node reads it: without NaN, and without numbers that are none there."""
+    """Parse JSON as a node does, rejecting NaN and infinite numbers."""
     return json.loads(text, parse_constant=_reject_number, parse_float=_finite)
 
 

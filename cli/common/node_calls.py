@@ -1,4 +1,4 @@
-"""A question to a node from a command, and how long it is asked."""
+"""Calls a node from a synchronous command, and defines shared retry settings."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from cli.common.read_options import open_client
 from thaiyyal.client import Client, RetrySettings, WhenHeld
 
 T = TypeVar("T")
-# For what is shown beside something else, or again in a second: nobody waits a minute for it.
+# For secondary or frequently refreshed information, which is not worth a long wait.
 FAIL_FAST: Final = RetrySettings(
     attempts_max=3, delay_first_s=0.05, delay_max_s=0.2, total_max_s=3.0, answer_timeout_s=3.0
 )
-# A node that finds no leader says so after some seconds, with what it sees: that answer is wanted, and once.
+# A node without a leader reports what it sees after a few seconds. Wait for that, but do not keep retrying.
 WAIT_FOR_DIAGNOSIS: Final = RetrySettings(attempts_max=2, delay_max_s=0.1, answer_timeout_s=15.0)
 
 
@@ -27,7 +27,10 @@ def call_node(
     token: str | None = None,
     masked: bool = False,
 ) -> T:
-    """Run one question against the first node that answers. A call that is held goes by `held_options`."""
+    """Run `request` against the first node that responds, and return its result.
+
+    A call that needs approval follows the command's `--wait` and `--urgent` options.
+    """
 
     async def with_client(when_held: WhenHeld) -> T:
         async with open_client(

@@ -1,4 +1,4 @@
-"""`--on code=42`: the labels of the nodes that run a workflow, put into its definition."""
+"""The `--on` option, which adds required node labels such as `code=42` to a workflow definition."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from cli.common import exits
 from cli.server.cluster_options import read_labels
 
 _SEPARATORS: Final = re.compile(r"[\s,:]*")
-_DECODER: Final = json.JSONDecoder(parse_int=str)  # only the ends of values count
+_DECODER: Final = json.JSONDecoder(parse_int=str)  # Only used to find where values end.
 
 
 def _read(context: click.Context, parameter: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
@@ -33,10 +33,10 @@ on_option = click.option(
 
 
 def with_node_labels(json_text: str, on: Mapping[str, str]) -> str:
-    """A workflow with these in its `policy.labels`, and with the `language` without which they do not count.
+    """Add the labels to a workflow's `policy.labels`, and set `language`, without which they are ignored.
 
-    All else stays as it was written: at level 1, numbers and repeated keys mean more than a parser keeps. Ends the
-    command where something else stands in their place.
+    All other values are preserved as text, because in language version 1 number formats and repeated keys carry meaning
+    that a parser would lose. The command ends if `policy` or its labels have the wrong type.
     """
     if not on:
         return json_text
@@ -51,7 +51,7 @@ def with_node_labels(json_text: str, on: Mapping[str, str]) -> str:
 
 
 def _members(text: str, what: str) -> list[tuple[str, str]]:
-    """(key, text of its value) of valid JSON; null has none."""
+    """Split a valid JSON object into (key, raw value) pairs. `null` gives an empty list."""
     text = text.strip()
     if text == "null":
         return []

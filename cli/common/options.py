@@ -1,4 +1,4 @@
-"""Options that several commands share, and the reading of what users give: inputs, addresses."""
+"""Options that several commands share, and parsers for inputs, addresses and durations."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 def node_option(command: Command) -> Command:
-    """`--node`: which node to talk to; several are tried in turn."""
+    """Add `--node`, the node to call. Several addresses are tried in order."""
     return click.option(
         "--node",
         "-n",
@@ -43,7 +43,7 @@ def node_option(command: Command) -> Command:
 
 
 def node_argument(command: Command) -> Command:
-    """The node as the command's object, where `--node` would hide it."""
+    """Take the node's address as a positional argument, for commands whose subject is the node itself."""
     return click.argument(
         "addresses",
         metavar="[ADDRESS[,ADDRESS…]]",
@@ -54,7 +54,7 @@ def node_argument(command: Command) -> Command:
 
 
 def proxies_of(option: str | None) -> Any:
-    """What `--http-proxy` stands for. Raises click.BadParameter, without a password."""
+    """Parse `--http-proxy`. Raises `click.BadParameter`, whose message never includes a password."""
     from node.worker.http_steps.proxies import ProxyInvalid, read_proxies
 
     try:
@@ -64,7 +64,7 @@ def proxies_of(option: str | None) -> Any:
 
 
 def json_option(command: Command) -> Command:
-    """`--json`: output for programs."""
+    """Add `--json`, which selects machine-readable output."""
     return click.option("--json", "as_json", is_flag=True, help="Print JSON, for programs.")(command)
 
 
@@ -83,15 +83,15 @@ def _addresses(context: click.Context, parameter: click.Parameter, value: str) -
 def complete_file_path(
     context: click.Context, parameter: click.Parameter, incomplete: str
 ) -> list[CompletionItem]:
-    """For the shell's completion, where an argument is a file or `-`."""
+    """Offer file names to shell completion, for an argument that is a file or `-`."""
     return [CompletionItem(incomplete, type="file")]
 
 
 class CommandGroup(click.Group):
-    """Commands under a command. Its help says of each a whole sentence, where click would cut it at the line's end."""
+    """A command group whose help shows each subcommand's whole first sentence, which click would truncate."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """As click, uncut."""
+        """List the subcommands with their full summaries."""
         with formatter.section("Commands"):
             formatter.write_dl(
                 [(name, command.get_short_help_str(200)) for name, command in sorted(self.commands.items())]
@@ -99,7 +99,7 @@ class CommandGroup(click.Group):
 
 
 class InputPairs(dict[str, Any]):
-    """Names with their values. `texts`: as those were typed that are JSON and no text."""
+    """Parsed NAME=VALUE arguments. `texts` has the original text of each value that did not parse as a string."""
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)
@@ -109,9 +109,9 @@ class InputPairs(dict[str, Any]):
 def parse_pairs(
     context: click.Context, parameter: click.Parameter, values: Sequence[str]
 ) -> InputPairs | None:
-    """`amount=3 name=Anna flags='[true]' csv=@sales.csv`: each as `typed_value` reads it. `@FILE` has many of them.
+    """Parse arguments such as `amount=3`, `flags='[true]'` and `csv=@sales.csv` with `parse_argument`.
 
-    What is given by itself replaces what a file says.
+    A bare `@FILE` supplies an object of values. An explicit NAME=VALUE overrides the file.
     """
     if not values:
         return None
@@ -137,7 +137,7 @@ def parse_pairs(
 
 
 def parse_files(context: click.Context, parameter: click.Parameter, values: Sequence[str]) -> dict[str, File]:
-    """`logo=PATH`: each file as it is."""
+    """Parse NAME=PATH arguments, and read each file unchanged."""
     files: dict[str, File] = {}
     for value in values:
         name, equals, path = value.partition("=")
@@ -150,8 +150,10 @@ def parse_files(context: click.Context, parameter: click.Parameter, values: Sequ
 
 
 def input_options_hint(paths: Iterable[str], workflow: str | None = None) -> str:
-    """What to type for inputs that are missing or do not fit, by their paths in the answer. `workflow`: its JSON,
-    which knows what is a file."""
+    """Suggest the options to add for missing or invalid inputs, given their paths in the error response.
+
+    `workflow` is the definition's JSON, which shows which inputs are files.
+    """
     names = dict.fromkeys(path.removeprefix("inputs.") for path in paths)
     files = _inputs_of_type(json.loads(workflow), "bytes") if workflow is not None else set()
     given = [
@@ -162,15 +164,15 @@ def input_options_hint(paths: Iterable[str], workflow: str | None = None) -> str
 
 
 def _inputs_of_type(workflow: Any, kind: str) -> set[str]:
-    """Names of the inputs that are declared as such."""
+    """Return the names of the inputs that are declared with type `kind`."""
     try:
         return {name for name, input in workflow["inputs"].items() if input.get("type") == kind}
-    except (LookupError, TypeError, AttributeError):  # the node says what is wrong with it
+    except (LookupError, TypeError, AttributeError):  # The node reports the invalid definition.
         return set()
 
 
 def missing_inputs(workflow: Any, given: Iterable[str]) -> list[str]:
-    """Names of the inputs without which the workflow does not start."""
+    """Return the names of the required inputs that are not in `given`."""
     try:
         return [
             name for name, input in workflow["inputs"].items() if input.get("required") and name not in given
@@ -180,7 +182,7 @@ def missing_inputs(workflow: Any, given: Iterable[str]) -> list[str]:
 
 
 def apply_declared_types(inputs: InputPairs | None, workflow: Any) -> dict[str, Any] | None:
-    """What a workflow takes as a string stays the text that was typed: `order=4711`."""
+    """Restore the original text of inputs that are declared as strings, so `order=4711` stays a string."""
     if not inputs:
         return inputs
     strings = _inputs_of_type(workflow, "string")
@@ -188,7 +190,7 @@ def apply_declared_types(inputs: InputPairs | None, workflow: Any) -> dict[str, 
 
 
 def parse_workflow_ref(name: str, version: VersionPin = None) -> tuple[str, VersionPin]:
-    """(id, pin) of `order@8`, as it was typed."""
+    """Split a reference such as `order@8` into (workflow id, version or label)."""
     try:
         return split_name(name, version)
     except ValueError as error:
@@ -198,12 +200,12 @@ def parse_workflow_ref(name: str, version: VersionPin = None) -> tuple[str, Vers
 async def apply_registered_types(
     client: Client, workflow_id: str, version: VersionPin, pairs: InputPairs | None
 ) -> dict[str, Any] | None:
-    """As `as_declared`, for a registered workflow; asks for the declaration where it matters."""
+    """Apply a registered workflow's declared input types, fetching its definition only if necessary."""
     if not pairs or not pairs.texts:
         return pairs
     try:
         registered = await client.get_workflow(workflow_id, version=version)
-    except ApiError:  # what they are for is refused, and says what is wrong
+    except ApiError:  # The actual request will fail and report the error.
         return pairs
     return apply_declared_types(pairs, registered.payload)
 
@@ -211,7 +213,7 @@ async def apply_registered_types(
 def parse_text_pairs(
     context: click.Context, parameter: click.Parameter, values: Sequence[str]
 ) -> dict[str, str] | None:
-    """`team=blue`: as parse_pairs, but every value stays text."""
+    """Parse NAME=VALUE arguments such as `team=blue`, keeping every value as text."""
     if not values:
         return None
     pairs = {}
@@ -224,15 +226,18 @@ def parse_text_pairs(
 
 
 def duration_s(text: str) -> float:
-    """`90`, `90s`, `5m`, `2h`, `1d` as seconds. Raises ValueError."""
+    """Convert `90`, `90s`, `5m`, `2h` or `1d` to seconds. Raises `ValueError` for anything else."""
     found = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?)(s|m|min|h|d)?", text.strip().lower(), re.ASCII)
     if found is None:
         raise ValueError(f"{text!r} is not a time; give seconds, or 90s, 5m, 2h, 1d")
     return float(found[1]) * {None: 1, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}[found[2]]
 
 
-class DurationParam(click.ParamType):  # type: ignore[type-arg]  # older releases of click know of none
-    """An option's `90s`, `5m` or `2h`, as seconds. With `days_max`: from a second to so many days."""
+class DurationParam(click.ParamType):  # type: ignore[type-arg]  # not generic in older click releases
+    """An option type that converts `90s`, `5m` or `2h` to seconds.
+
+    With `days_max`, the value must be between one second and that many days.
+    """
 
     name = "time"
 
@@ -240,7 +245,7 @@ class DurationParam(click.ParamType):  # type: ignore[type-arg]  # older release
         self._days_max = days_max
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """As click."""
+        """Parse the duration and check its range."""
         try:
             seconds = duration_s(value)
         except ValueError as error:
@@ -254,7 +259,7 @@ yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask.")
 
 
 def confirm(question: str, yes: bool) -> None:
-    """Ask on a terminal; elsewhere nothing is done without --yes."""
+    """Ask for confirmation, and end the command if it is declined. Without a terminal, `--yes` is required."""
     if yes:
         return
     if not os.isatty(0):

@@ -1,4 +1,7 @@
-"""How a command reads. `--why`: the reason for which somebody looks at marked data; `--strong`: at the leader."""
+"""The read options `--why` and `--strong`, and `open_client`, which applies them.
+
+`--why` gives the reason for viewing classified data. `--strong` reads from the leader.
+"""
 
 from __future__ import annotations
 
@@ -15,13 +18,13 @@ from cli.ui.wait_notices import explained_waits
 from thaiyyal.client import Client
 
 _WHY: Final = "cli.common.read_options.why"
-"""Of the context; None: the command has the option, and it is not given."""
+"""The click context key for `--why`. Its value is None if the command has the option but it was omitted."""
 _HINTED: Final = "cli.common.read_options.hinted"
 _STRONG: Final = "cli.common.read_options.strong"
 
 
 def strong_option(command: Command) -> Command:
-    """For commands whose reads a replica may answer. `connected` goes by it."""
+    """Add `--strong` to a command whose reads a replica may serve."""
     return click.option(
         "--strong",
         is_flag=True,
@@ -32,12 +35,12 @@ def strong_option(command: Command) -> Command:
 
 
 def require_strong_reads() -> None:
-    """For a command that says what another would change."""
+    """Make the current command read from the leader, as a preview of a change should."""
     click.get_current_context().meta[_STRONG] = True
 
 
 def why_option(command: Command) -> Command:
-    """For every command that shows values. `connected` goes by it."""
+    """Add `--why` to a command that shows values."""
     return click.option(
         "--why",
         metavar="TEXT",
@@ -55,10 +58,13 @@ def _store_reason(context: click.Context, parameter: click.Parameter, reason: st
 
 @asynccontextmanager
 async def open_client(addresses: list[str], **options: Any) -> AsyncIterator[Client]:
-    """A client with the reason of the present command. Where one is missed, the command's last line says so."""
+    """Open a client with the current command's reason and consistency.
+
+    If values were masked because no reason was given, the command ends with a hint about `--why`.
+    """
     context = click.get_current_context(silent=True)
     meta = {} if context is None else context.meta
-    if meta.get(_STRONG) or is_mutating_command():  # what it reads may decide what it changes
+    if meta.get(_STRONG) or is_mutating_command():  # A change may depend on what is read.
         options["consistency"] = "strong"
     async with (
         Client(addresses, why=meta.get(_WHY), **options) as client,

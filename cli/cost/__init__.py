@@ -1,1 +1,1 @@
-"""The commands of `cost`."""
+"""The subcommands of `thaiyyal-node cost`. Start with `report.py`, which defines the command group."""

@@ -1,4 +1,4 @@
-"""`cost budget` sets, shows and removes one; `cost budgets` lists them."""
+"""The `cost budget` command, which sets, shows or removes a budget, and `cost budgets`, which lists them."""
 
 from __future__ import annotations
 
@@ -101,11 +101,13 @@ def budget_command(
     as_json: bool,
     **terms: Any,
 ) -> None:
-    """Set a budget of TENANT, change what is named of it, or show it. What runs always goes on to its end.
+    """Set, update or show a budget of TENANT.
+
+    Only the options that you give are changed. A budget never stops executions that are already running.
 
     \b
-      thaiyyal-node cost budget shop --month 1000 --warn 80% --notify tell
-      thaiyyal-node cost budget shop --month 1500   # what it holds goes on
+      thaiyyal-node cost budget shop --month 1000 --warn 80% --notify alert
+      thaiyyal-node cost budget shop --month 1500   # blocked executions resume
       thaiyyal-node cost budget default --workflow train --day 20 --then refuse
     """
     amounts = {name: amount for name, amount in (("day", day), ("month", month)) if amount is not None}
@@ -151,10 +153,12 @@ def budget_command(
 @node_option
 @json_option
 def budgets_command(tenant: str | None, addresses: list[str], as_json: bool) -> None:
-    """The budgets that you may see, or those of TENANT: what each has spent, and when it will be used up.
+    """List budgets, with their spending and when they will be used up.
 
-    A month is taken to go on as the last seven days have, a day as it has begun. There is no forecast before something
-    was spent on two of these days; for a day, before 03:00 UTC.
+    Without TENANT, all budgets that you may see are listed.
+
+    A monthly forecast is based on the last seven days, and needs spending on at least two of them. A daily forecast is
+    based on the day so far, and is available from 03:00 UTC.
     """
     budgets = call_node(addresses, lambda client: _list_budgets(client, tenant))
     if as_json:
@@ -201,7 +205,7 @@ def _remove(addresses: list[str], budget: Budget, *, as_json: bool) -> None:
 
 
 def _money(money: Decimal | None, amount: Decimal) -> str:
-    """With two digits, or as many as the amount has."""
+    """Format money with two decimal places, or more if the budget's amount has more."""
     if money is None:
         return NO_VALUE
     return f"{money:,.{max(-int(amount.as_tuple().exponent), 2)}f}"
@@ -279,11 +283,14 @@ def _print_budget(budget: Budget) -> None:
 
 
 def _warn_if_tenant_inactive(addresses: list[str], budget: Budget) -> None:
-    """Any name is a tenant, so the budget of a misspelt one is taken, and stops nothing."""
+    """Warn if a new budget's tenant has no recent usage.
+
+    Any name is a valid tenant, so a budget for a misspelled one is accepted and has no effect.
+    """
     if budget["revision"] > 1 or budget["spent"]:
         return
     tenant = budget["tenant"]
-    with suppress(ClientError):  # the budget is set, whatever becomes of this
+    with suppress(ClientError):  # The budget is already saved, even if this check fails.
         if not call_node(addresses, lambda client: client.usage(tenant=tenant, limit=1), retry=FAIL_FAST)[
             "usage"
         ]:

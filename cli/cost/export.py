@@ -1,4 +1,4 @@
-"""`cost export`."""
+"""The `cost export` command."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ from cli.ui.output import note
 )
 @node_option
 def export_command(output: Path | None, addresses: list[str], **options: Any) -> None:
-    """The bill as CSV, for tools that read the bills of clouds.
+    """Export the bill as CSV for cloud cost management tools.
 
     \b
       thaiyyal-node cost export --month 2026-12 --format focus-1.0 > december.csv
     """
-    chunks: list[bytes] = []  # all of them first: half a bill looks like a whole one
+    chunks: list[bytes] = []  # Buffer everything, because a truncated bill would look complete.
     call_cost_api(addresses, lambda client: client.cost.export(chunks.append, **options))
     content = b"".join(chunks)
     if output is None or output == Path("-"):
@@ -49,7 +49,7 @@ def export_command(output: Path | None, addresses: list[str], **options: Any) ->
             raise exits.Stop(f"{output}: {error.strerror or error}", exits.NOT_OK) from None
     if content.count(b"\n") == 1:
         note("nothing was counted in this period: the file has only its header")
-    elif b",false\r\n" in content:  # the last column
+    elif b",false\r\n" in content:  # x_Priced is the last column.
         note("some rows lack a price (x_Priced is false); `thaiyyal-node cost` names what has none")
 
 

@@ -1,4 +1,4 @@
-"""`cost prices`: the price list as a TOML file, which has the names of the API's JSON."""
+"""The `cost prices` commands. The price list is a TOML file with the same field names as the API's JSON."""
 
 from __future__ import annotations
 
@@ -36,15 +36,17 @@ prices_command = CommandGroup(
 @node_option
 @json_option
 def set_command(file: str, addresses: list[str], as_json: bool) -> None:
-    """Replace the price list by that of a TOML file; it holds for the past as well.
+    """Replace the price list with the one in a TOML file.
+
+    The new prices also apply to past usage.
 
     \b
       currency = "EUR"
-      [[nodes]]                    # the fitting row with most labels counts
-      labels = { class = "spot" }  # without: all nodes
+      [[nodes]]                    # the match with the most labels wins
+      labels = { class = "spot" }  # default: all nodes
       per_hour = "0.12"
-      parts = { cpu = "0.6", memory = "0.4" }  # without: half and half
-      valid_from = 2026-12-01                  # without: from the beginning
+      parts = { cpu = "0.6", memory = "0.4" }  # default: half and half
+      valid_from = 2026-12-01                  # default: always
       [[meters]]
       name = "llm_tokens"
       price = "3.00"
@@ -72,7 +74,7 @@ def set_command(file: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(addresses: list[str], as_json: bool) -> None:
-    """The price list, as a file that `set` reads."""
+    """Print the price list in the TOML format that `set` reads."""
     price_list = cost.as_json(call_node(addresses, lambda client: client.cost.prices()))
     if as_json:
         print_json(price_list)
@@ -96,7 +98,7 @@ def _warn_of_unpriced(price_list: Mapping[str, Any]) -> None:
 
 
 def _parse_toml(file: str, text: str) -> dict[str, Any]:
-    """A number keeps the digits with which it was written."""
+    """Parse TOML, preserving the exact digits of decimal numbers."""
     try:
         return tomllib.loads(text, parse_float=Decimal)
     except tomllib.TOMLDecodeError as error:
@@ -124,7 +126,7 @@ def _hint(line: str) -> str:
 
 
 def _as_json(value: Any, path: tuple[str, ...] = ()) -> Any:
-    """Every single value is a text, but for `per`. What is wrong with it the node says."""
+    """Convert TOML data to the API's JSON, where every scalar except `per` is a string. The node validates it."""
     if isinstance(value, dict):
         return {name: _as_json(each, (*path, name)) for name, each in value.items()}
     if isinstance(value, list):
@@ -142,7 +144,7 @@ def _as_json(value: Any, path: tuple[str, ...] = ()) -> Any:
 
 
 def _problem_text(file: str, text: str, problem: Mapping[str, Any]) -> str:
-    """Rows are named by the lines on which they begin, where they have a heading."""
+    """Format a validation problem. A row that has a table header is identified by its line number."""
     begins = {
         rows: [
             number
@@ -182,7 +184,7 @@ def _value(value: str | int | Mapping[str, str]) -> str:
         return f"{{ {', '.join(f'{keys[key]} = {_value(each)}' for key, each in value.items())} }}"
     if isinstance(value, int):
         return str(value)
-    # In ASCII: it is the same in every encoding, and no terminal takes any of it for a command.
+    # Escape to printable ASCII, which is the same in every encoding and has no terminal control codes.
     return '"' + re.sub(r"[^ !#-\[\]-~]", lambda found: _escape(ord(found[0])), value) + '"'
 
 

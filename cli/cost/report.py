@@ -1,4 +1,4 @@
-"""`cost` by itself: what was spent."""
+"""The `cost` command without a subcommand, which prints the cost report."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ T = TypeVar("T")
 Json = Mapping[str, Any]
 
 TENANT_VARIABLE: Final = "THAIYYAL_TENANT"
-"""Whoever works in one tenant by it gets no lines of the others, also with a role for all."""
+"""The environment variable that limits the report to one tenant, even for a caller with a role for all."""
 _COLUMNS: Final = {
     "workflow": ("tenant", "workflow_id"),
     "tenant": ("tenant",),
@@ -41,7 +41,7 @@ _LINE_LABELS: Final = {
 
 
 def scope_options(command: Command) -> Command:
-    """Which days, and whose lines."""
+    """Add the options that select the days, tenant and workflow."""
     options = (
         click.option("--last", metavar="DAYS", help="So many days (UTC) with today: 7d.  [default: 30d]"),
         click.option("--month", metavar="MONTH", help="Or a month: 2026-12."),
@@ -58,7 +58,7 @@ def scope_options(command: Command) -> Command:
 
 
 def call_cost_api(addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
-    """As `ask`; a refusal names options, not the parameters of a query."""
+    """Call the API, and reword its errors to name command options instead of query parameters."""
     try:
         return call_node(addresses, request)
     except ApiError as error:
@@ -129,9 +129,9 @@ def _share(line: Json, total: Json) -> str:
 
 
 def _print_days(found: Json) -> None:
-    """Used and idle side by side."""
+    """Print each day's used and idle cost side by side."""
     total = found["total"]
-    zero = total["rounded"] * 0  # with its digits
+    zero = total["rounded"] * 0  # A zero with the same decimal places.
     days: dict[str, dict[str, Decimal]] = {}
     for line in found["lines"]:
         days.setdefault(line["day"], {"used": zero, "idle": zero})[line["what"]] = line["rounded"]
@@ -145,7 +145,7 @@ def _print_days(found: Json) -> None:
 
 
 def _print_with_amounts(names: Sequence[str], amounts: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-    """On a terminal the amounts stand with their points below each other."""
+    """Print a table. On a terminal, the amounts are aligned at the decimal point."""
     headings = [*names, *amounts]
     if not sys.stdout.isatty():
         print_table(headings, rows)
@@ -178,7 +178,7 @@ def _print_notes(found: Json) -> None:
 
 
 def _warn_of_missing_data(found: Json) -> None:
-    """Also beside JSON: a program may not look for it."""
+    """Warn about missing days, gaps and prices. This is also done with JSON output, which a script may not check."""
     if found["since"] < found["kept_since"]:
         note(f"days before {found['kept_since']} are not kept, and count as nothing")
     warn_of_gaps((found["tables"] or {}).get("gaps", ()))
@@ -194,5 +194,5 @@ def _warn_of_missing_data(found: Json) -> None:
 
 
 def _labels_text(labels: Mapping[str, str]) -> str:
-    """`class=spot zone=a`."""
+    """Format labels as `class=spot zone=a`."""
     return " ".join(f"{name}={value}" for name, value in labels.items()) or "no labels"

@@ -1,4 +1,4 @@
-"""`cost sizes`."""
+"""The `cost sizes` command."""
 
 from __future__ import annotations
 
@@ -36,11 +36,15 @@ _WHICH_WORKFLOWS: Final = (
 @node_option
 @json_option
 def sizes_command(workflow: str | None, only_nodes: bool, addresses: list[str], as_json: bool) -> None:
-    """What steps ask for, what they need, and why; and how many nodes would do.
+    """Recommend CPU and memory for steps, and the number of nodes.
 
-    A step needs the 99th percentile of its attempts of 14 days, of which it takes 100, and 15 %. With WORKFLOW every
-    step is explained. Without, those that should change are, and the nodes follow; --json has the steps alone.
-    Nothing is changed. The steps are those of your tenant; with a role for all, THAIYYAL_TENANT names another.
+    A step's recommendation is the 99th percentile of its usage over 14 days, plus 15%. It requires at least 100
+    attempts. The command changes nothing.
+
+    With WORKFLOW, every step is explained. Without it, only the steps that should change are explained, followed by the
+    nodes. --json then prints only the steps.
+
+    The steps are those of your tenant. If you have a role for all tenants, set THAIYYAL_TENANT to select another.
     """
     if only_nodes and workflow is not None:
         raise click.UsageError("nodes are of no workflow: give WORKFLOW or --nodes")
@@ -77,7 +81,7 @@ def _add_nodes(addresses: list[str]) -> None:
 
 
 def print_steps(found: JsonObject, *, explains_all: bool) -> None:
-    """A table, and below it the reasons with the lines to paste."""
+    """Print a table of steps, followed by the reasons and the policy lines to paste."""
     steps = found["steps"]
     if not steps:
         note(
@@ -143,7 +147,7 @@ def _usage_text(step: JsonObject) -> str:
 
 
 def print_nodes(found: JsonObject) -> None:
-    """A sentence for each kind, and its reasons."""
+    """Print a summary and its reasons for each node class."""
     for index, kind in enumerate(found["kinds"]):
         if index:
             print_line("")

@@ -1,6 +1,7 @@
-"""Bundles that are sealed for people, in the format of `age`. pyrage does it; it comes with `thaiyyal-node[debug]`.
+"""Encrypts and decrypts debug bundles in the `age` format.
 
-What may be a secret key is in no message.
+This requires `pyrage`, which `thaiyyal-node[debug]` installs. Error messages never include text that could be a private
+key.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from cli.common.files import read_bytes, text_of
 
 recipients_max: Final = 100
 _KEYS_BYTES_MAX: Final = 1024 * 1024
-_HEAD_BYTES_MAX: Final = 128 * 1024  # a key of RSA takes 700 of them
+_HEAD_BYTES_MAX: Final = 128 * 1024  # Each RSA recipient takes about 700 bytes.
 _BINARY: Final = b"age-encryption.org/"
 _ARMOR: Final = b"-----BEGIN AGE ENCRYPTED FILE-----"
 _ARMOR_END: Final = b"-----END AGE ENCRYPTED FILE-----"
@@ -25,16 +26,16 @@ _PUBLIC_KEY_HINT: Final = "a public key is `age1…` as `age-keygen` prints it, 
 
 
 class BundleDecryptionError(Exception):
-    """The text says why, and what to do."""
+    """A debug bundle cannot be decrypted. The message gives the reason and the fix."""
 
 
 def is_age_encrypted(content: bytes) -> bool:
-    """By `age`, as bytes or as text."""
+    """Return whether the content is in the binary or the armored `age` format."""
     return content[:1024].removeprefix(_BOM).lstrip().startswith((_BINARY, _ARMOR))
 
 
 def parse_recipients(given: Sequence[str]) -> list[Any]:
-    """Each is a public key, or a file with one on each line. Ends the command for what is none."""
+    """Parse public keys, or files with one key per line. An invalid key ends the command."""
     recipients = [_recipient(key, where) for text in given for key, where in _public_keys(text)]
     if len(recipients) > recipients_max:
         raise exits.Stop(f"--for: more than {recipients_max} keys (recipients_max)", exits.USAGE)
@@ -42,7 +43,7 @@ def parse_recipients(given: Sequence[str]) -> list[Any]:
 
 
 def encrypt_bundle(content: bytes, recipients: Sequence[Any]) -> bytes:
-    """Each of them opens it, and nobody else."""
+    """Encrypt the content so that any one of the recipients can decrypt it."""
     pyrage = _pyrage("--for")
     try:
         return bytes(pyrage.encrypt(content, list(recipients)))
@@ -51,7 +52,10 @@ def encrypt_bundle(content: bytes, recipients: Sequence[Any]) -> bytes:
 
 
 def decrypt_bundle(content: bytes, identities: Sequence[str]) -> bytes:
-    """`identities`: files of secret keys. Raises StaysSealed; ends the command for a file that has no key."""
+    """Decrypt a bundle with the private key files in `identities`.
+
+    Raises `BundleDecryptionError`. A file that contains no key ends the command.
+    """
     content = content.removeprefix(_BOM).lstrip()
     is_armored = content.startswith(_ARMOR)
     head = _head_of_armored(content) if is_armored else content[:_HEAD_BYTES_MAX]
@@ -88,7 +92,7 @@ def _head_of_armored(content: bytes) -> bytes:
 
 
 def _public_keys(text: str) -> Iterator[tuple[str, str]]:
-    """(a key, where it stands)."""
+    """Yield (key, source location) for a literal key, or for each key in a file."""
     if (
         text.strip().upper().startswith(_AGE_SECRET_PREFIX)
         or "PRIVATE KEY" in text

@@ -1,4 +1,4 @@
-"""Bundles on a disk: which arguments name one, and how it is read and written."""
+"""Reads and writes debug bundle files, and recognizes arguments that name one."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ identity_option: Final = click.option(
 
 
 class BundleOpenError(exits.Stop):
-    """A file cannot be opened as a bundle; `reason` says why without its name."""
+    """A file cannot be opened as a debug bundle. `reason` is the message without the file name."""
 
     def __init__(self, path: str, reason: str, status: int = exits.NOT_OK) -> None:
         super().__init__(f"{printable(path)}: {reason}", status)
@@ -43,14 +43,17 @@ class BundleOpenError(exits.Stop):
 
 
 def is_bundle_path(text: str) -> bool:
-    """Else it is taken for the id of an execution. `./0001a2` is a file."""
+    """Return whether an argument is a file path and not an execution id. `./0001a2` is a path."""
     if "/" in text or text.lower().endswith(_SUFFIXES):
         return True
     return not _ID.fullmatch(text) and os.path.exists(text)
 
 
 def open_bundle(path: str, identities: Sequence[str] = ()) -> DebugBundle:
-    """Nothing of it is run. `identities`: files of secret keys. Raises NoBundle, and Stop for those."""
+    """Read a debug bundle without running any of its code. `identities` are private key files.
+
+    Raises `BundleOpenError`, or `Stop` for an invalid key file.
+    """
     from node.features.debugging.bundles.format.file import unpack_bundle
 
     try:
@@ -60,14 +63,17 @@ def open_bundle(path: str, identities: Sequence[str] = ()) -> DebugBundle:
 
 
 def bundle_bytes(path: str, identities: Sequence[str] = ()) -> bytes:
-    """Its ZIP, unsealed, and not looked into. Raises NoBundle, and Stop for the files of `identities`."""
+    """Return the bundle's ZIP archive, decrypted if necessary but not validated.
+
+    Raises `BundleOpenError`, or `Stop` for an invalid key file.
+    """
     too_big = BundleOpenError(path, f"a bundle has at most {file_bytes_max} bytes (file_bytes_max)")
     read = io.BytesIO()
     try:
         with open(path, "rb") as file:
             if os.fstat(file.fileno()).st_size > file_bytes_max:
                 raise too_big
-            while chunk := file.read(_CHUNK_BYTES):  # a pipe tells no size
+            while chunk := file.read(_CHUNK_BYTES):  # A pipe has no size to check in advance.
                 read.write(chunk)
                 if read.tell() > file_bytes_max:
                     raise too_big
@@ -86,8 +92,11 @@ def bundle_bytes(path: str, identities: Sequence[str] = ()) -> bytes:
 
 @contextlib.contextmanager
 def create_private_file(path: str, *, replaces: bool) -> Iterator[BinaryIO]:
-    """For its owner only; it is there whole when the block has ended well, and else not at all. Ends the command before
-    the block where it cannot be written, or is there already."""
+    """Atomically create a file that only its owner can access.
+
+    The file appears only if the block succeeds. The command exits before the block runs if the path is not writable, or
+    if it exists and `replaces` is false.
+    """
     target = Path(path)
     exists_error = exits.Stop(
         f"{path} is there already: name another file, or replace it by --force", exits.USAGE
@@ -118,10 +127,10 @@ def create_private_file(path: str, *, replaces: bool) -> Iterator[BinaryIO]:
 
 
 def _link_if_absent(part: str, path: str) -> bool:
-    """False: another has made that file meanwhile."""
+    """Publish `part` as `path`. Return False if another process has created `path` in the meantime."""
     try:
         os.link(part, path)
-    except OSError:  # that, or the file system has no links
+    except OSError:  # The file exists, or hard links are not supported.
         if os.path.lexists(path):
             return False
         os.replace(part, path)

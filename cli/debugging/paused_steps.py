@@ -1,4 +1,4 @@
-"""Steps that are held at breakpoints, as commands tell of them. Pure, but for the reader's clock."""
+"""Finds and describes steps that are paused at breakpoints. Only the local clock is read; there is no other I/O."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from typing import Any, Final
 from thaiyyal.client import Execution, Step
 
 BREAKPOINT: Final = "breakpoint"
-"""The code of the reason in `why`, and the first word of `waits_for`."""
+"""The reason code in a `why` response, and the first word of `waits_for`."""
 
 
 def is_at_breakpoint(waits_for: object) -> bool:
-    """Of a step, or of the event `step_waiting`."""
+    """Return whether the `waits_for` of a step or a `step_waiting` event names a breakpoint."""
     return str(waits_for).startswith(f"{BREAKPOINT} ")
 
 
 def steps_at_breakpoints(execution: Execution) -> list[Step]:
-    """Of one that was asked for with its steps."""
+    """Return the steps that are paused at breakpoints. The execution must have been fetched with its steps."""
     return [
         step
         for step in execution.steps or ()
@@ -27,14 +27,14 @@ def steps_at_breakpoints(execution: Execution) -> list[Step]:
 
 
 def breakpoint_pause_text(reason: Mapping[str, Any]) -> str:
-    """`charge is held at a breakpoint, since 14:02, until 15:02`, of a reason of `why`."""
+    """Format a `why` reason, such as `charge is held at a breakpoint, since 14:02, until 15:02`."""
     step: str = reason["step"] + "".join(f"[{index}]" for index in reason["path"])
     times = [f", {word} {clock_text(reason[word])}" for word in ("since", "until") if reason[word]]
     return f"{step} is held at a breakpoint{''.join(times)}"
 
 
 def clock_text(moment: str, now: datetime | None = None) -> str:
-    """`14:02` of an RFC 3339 time, on the reader's clock; on another day, `2027-01-01 14:02`."""
+    """Format an RFC 3339 timestamp in local time: `14:02` for today, or `2027-01-01 14:02`."""
     time = datetime.fromisoformat(moment).astimezone()
     is_today = time.date() == (now or datetime.now(UTC)).astimezone().date()
     return f"{time:%H:%M}" if is_today else f"{time:%F %H:%M}"

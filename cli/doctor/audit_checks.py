@@ -1,4 +1,4 @@
-"""What `doctor` says of the audit log."""
+"""Health checks for the audit log."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _RETRY_ADVICE: Final = "It is tried again by itself, and the cluster works on (d
 
 
 def findings(status: Mapping[str, Any] | None, now: datetime) -> list[HealthFinding]:
-    """Of `audit status`. Nothing for who may not see all of it."""
+    """Return the findings for an `audit status` response, or none if the caller may not see the full status."""
     if status is None or status["disk"] is None:
         return []
     found = [_check_disk_space(status, now)]
@@ -66,12 +66,12 @@ def _check_disk_space(status: Mapping[str, Any], now: datetime) -> HealthFinding
 
 
 def ranges_text(ranges: Sequence[Sequence[int]]) -> str:
-    """`1 to 800, 951 to 960`"""
+    """Format record ranges, such as `1 to 800, 951 to 960`."""
     return abbreviate_list([f"{first} to {last}" for first, last in ranges])
 
 
 def disk_text(size: float) -> str:
-    """In the units of `--audit-disk`."""
+    """Format a size in the decimal units that `--audit-disk` uses."""
     for unit, name in ((10**12, "TB"), (10**9, "GB"), (10**6, "MB"), (10**3, "kB")):
         if size >= unit:
             return f"{size / unit:.1f}".removesuffix(".0") + f" {name}"
@@ -79,7 +79,7 @@ def disk_text(size: float) -> str:
 
 
 def span_text(seconds: float) -> str:
-    """Roughly."""
+    """Format a duration, rounded to one unit."""
     if seconds > 100 * 365 * 86_400:
         return "over 100 years"
     for unit, name in ((365 * 86_400, "years"), (86_400, "days"), (3600, "hours"), (60, "minutes")):

@@ -1,4 +1,4 @@
-"""What `doctor` says of the streams of the audit log."""
+"""Health checks for audit streams."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from cli.ui.output import abbreviate_list
 from thaiyyal.api.audit.streams import Stream
 from thaiyyal.client import ApiError, Client
 
-lag_warn_s: Final = 900.0  # as the alert
+lag_warn_s: Final = 900.0  # Matches the alert's threshold.
 
 
 async def gather(client: Client) -> Sequence[Stream]:
-    """Who may not see them, or asks an older node, is told nothing about them."""
+    """Return the audit streams, or none if the caller may not list them or the node is too old."""
     try:
         return await client.audit.streams.list()
     except ApiError:
@@ -23,7 +23,7 @@ async def gather(client: Client) -> Sequence[Stream]:
 
 
 def findings(streams: Sequence[Stream]) -> list[HealthFinding]:
-    """One for each that is down or far behind, and one for the others."""
+    """Return a warning for each stream that is down or lagging, and one finding for all healthy streams."""
     unhealthy = [each for each in streams if each["state"] == "down" or each["behind_s"] > lag_warn_s]
     healthy = [
         f"{qualified_stream_name(each)} is {each['state']}" for each in streams if each not in unhealthy

@@ -1,6 +1,6 @@
-"""`doctor`: is the cluster well? Questions over the API, then rules; each finding says what to do.
+"""Collects facts about a cluster over the API, and runs the checks of `doctor` on them.
 
-`examine` is pure: `Facts` in, findings out. Everything that asks somebody is in `gather`.
+All I/O is in `gather`. `examine` is a pure function from `HealthFacts` to findings.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ from thaiyyal.api.triggers.message_triggers import MessageTriggerStatus
 from thaiyyal.api.triggers.schedules import Calendar
 from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
 
-clock_off_warn_s: Final = 2.0  # as `members` says it; a word of a busy node may be a second late
-certificate_left_warn: Final = timedelta(days=5)  # a sixth of the usual life
+clock_off_warn_s: Final = 2.0  # Matches `members`. A busy node's message may be a second late.
+certificate_left_warn: Final = timedelta(days=5)  # One sixth of the default lifetime.
 lag_entries_warn: Final = 10_000
-calendar_left_warn: Final = timedelta(days=60)  # who knows the new closing days has to be asked
-sync_warn_s: Final = 0.02  # a disk that turns; an SSD takes 1 ms, one with a buffer less
+calendar_left_warn: Final = timedelta(days=60)  # Leaves time to obtain the next dates.
+sync_warn_s: Final = 0.02  # Typical of a spinning disk. An SSD takes 1 ms or less.
 disk_free_warn_bytes: Final = 2 * 1024**3
 disk_free_fail_bytes: Final = 256 * 1024**2
 disk_free_warn_fraction: Final = 0.05
@@ -50,44 +50,45 @@ disk_free_warn_fraction: Final = 0.05
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthFacts:
-    """What was heard. `clocks`: node id -> seconds ahead of this machine, as far as nodes could be asked."""
+    """The data that `gather` collects for the checks.
+
+    `clocks` maps the id of each reachable node to the seconds that its clock is ahead of this machine's.
+    """
 
     status: Mapping[str, Any]
     cluster: Cluster | None = None
     cluster_error: str = ""
     members: Sequence[Member] = ()
-    regions: RegionsOverview | None = None  # if a node names one
+    regions: RegionsOverview | None = None  # Set if any node has a region.
     clocks: Mapping[str, float] = field(default_factory=dict)
     clock_errors: Mapping[str, str] = field(default_factory=dict)
-    statuses: Mapping[str, Mapping[str, Any]] = field(
-        default_factory=dict
-    )  # of the nodes that could be asked
-    ports: Mapping[str, str] = field(
-        default_factory=dict
-    )  # of nodes that are up -> why closed from here; "": open
-    sync_s: float | None = None  # a small write with its sync, when the data directory is on this machine
+    # Reachable nodes only.
+    statuses: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    # Why each port of a live node is unreachable, or "" if it is open.
+    ports: Mapping[str, str] = field(default_factory=dict)
+    sync_s: float | None = None  # Time to write and sync, if the data directory is local.
     now: datetime = field(default_factory=lambda: datetime.now(UTC))
     calendars: Sequence[Calendar] = ()
     packages: Sequence[Package] = ()
     triggers: Mapping[str, MessageTriggerStatus] = field(default_factory=dict)
-    template_workflows: Sequence[Mapping[str, Any]] = ()  # the workflows that are made from templates
+    template_workflows: Sequence[Mapping[str, Any]] = ()
     blockers: Mapping[str, Any] | None = None
-    change_requests: Sequence[ChangeRequest] = ()  # those that have not ended
-    urgent: Sequence[ChangeRequest] = ()  # calls that went before their agreement, which is missing
+    change_requests: Sequence[ChangeRequest] = ()  # Open requests only.
+    urgent: Sequence[ChangeRequest] = ()  # Executed as urgent, and not approved yet.
     suspended: Sequence[str] = ()  # the IDs of suspended API tokens and temporary grants
-    egress_log: step_checks.EgressLogResponse | None = None  # with what steps were refused of late
+    egress_log: step_checks.EgressLogResponse | None = None  # Includes recent denials.
     audit: Mapping[str, Any] | None = None
-    streams: Sequence[Mapping[str, Any]] = ()  # of the audit log
+    streams: Sequence[Mapping[str, Any]] = ()  # Audit streams.
     analytics: analytics_health.AnalyticsHealth = field(default_factory=analytics_health.AnalyticsHealth)
-    disk: tuple[int, int] | None = None  # free, total bytes of the data directory, when it is on this machine
+    disk: tuple[int, int] | None = None  # (free, total) bytes, if the data directory is local.
 
 
-# A cluster without a leader says so after some seconds; that is the finding, and nothing to wait out.
+# A cluster without a leader reports that after a few seconds. That is a finding, so do not keep retrying.
 _RETRY_ONCE: Final = RetrySettings(attempts_max=2, delay_max_s=0.1, answer_timeout_s=15.0)
 
 
 async def gather(addresses: Sequence[str]) -> HealthFacts:
-    """Everything that the rules need. Raises Unreachable when no node answers at all."""
+    """Collect everything that the checks need. Raises `Unreachable` if no node responds."""
     async with Client(addresses) as client, explained_waits(client):
         status = await client.status()
     statuses = {str(status.get("node_id", "")): status}
@@ -142,7 +143,7 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
 
 
 async def _calendars(client: Client) -> Sequence[Calendar]:
-    """Those that schedules go by. Who may not see them, or asks an older node, is told nothing about them."""
+    """Return the calendars that schedules use, or none if the caller may not list them or the node is too old."""
     try:
         return [calendar for calendar in await client.calendars.list() if calendar.schedules]
     except ApiError:
@@ -192,14 +193,16 @@ async def _audit(client: Client) -> Mapping[str, Any] | None:
 async def _measure_clock_offset(
     member: Member, statuses: dict[str, Mapping[str, Any]]
 ) -> tuple[str, float | str]:
-    """Seconds that a node's clock is ahead of ours, less half the way there and back; or why it is not known. What it
-    says of itself goes into `statuses`."""
+    """Return the node's id and the seconds that its clock is ahead of ours, or the reason why that is unknown.
+
+    The offset is corrected by half the round-trip time. The node's status is stored in `statuses`.
+    """
     if not member.api_address:
         return member.id, "its API address is not known"
     once = RetrySettings(attempts_max=1, connect_timeout_s=1.0, answer_timeout_s=FAIL_FAST.answer_timeout_s)
     try:
         async with Client(member.api_address, retry=once) as client:
-            status = await client.status()  # the connection is made before the clock is read
+            status = await client.status()  # Connect before the measurement.
             sent_at = time.time()
             response = await client.cluster.view()
             received_at = time.time()
@@ -212,7 +215,7 @@ async def _measure_clock_offset(
 
 
 def _disk(status: Mapping[str, Any]) -> tuple[int, int] | None:
-    """Free and total bytes, when the node that answers keeps its data on this machine."""
+    """Return (free, total) bytes if the responding node's data directory is on this machine."""
     directory = data_directory(status)
     try:
         usage = shutil.disk_usage(directory) if directory is not None else None
@@ -222,9 +225,9 @@ def _disk(status: Mapping[str, Any]) -> tuple[int, int] | None:
 
 
 def examine(facts: HealthFacts) -> list[HealthFinding]:
-    """One finding per check, worst things first in the order of the checks."""
+    """Run all checks and return their findings, with the most fundamental checks first."""
     found = [_check_ready(facts)]
-    if facts.regions is not None and facts.regions.silent:  # all else would be told as a failure
+    if facts.regions is not None and facts.regions.silent:  # Every other check would report a failure.
         return found + region_checks.findings(facts.regions, (), facts.now)
     caution = region_checks.partition_warning(facts.members, str(facts.status.get("region") or ""))
     if facts.cluster is None:
@@ -302,7 +305,7 @@ def _check_ready(facts: HealthFacts) -> HealthFinding:
 
 
 def _has_leader(facts: HealthFacts) -> bool:
-    """Does somebody lead, and answer? Only then are the counts and the states of nodes more than one node's sight."""
+    """Return whether a leader responds. Otherwise, counts and node states reflect only one node's view."""
     return facts.cluster is not None and facts.cluster.leader_id is not None
 
 
@@ -369,7 +372,7 @@ def _check_stuck_executions(cluster: Cluster) -> HealthFinding:
 
 
 def _leader_engine_stats(facts: HealthFacts) -> Mapping[str, Any]:
-    """The figures of the one that leads, as far as the node that answered has them; else its own."""
+    """Return the leader's engine statistics if the responding node has them, and otherwise its own."""
     leader = facts.status.get("leader")
     engine = leader.get("engine") if isinstance(leader, Mapping) else None
     engine = engine if isinstance(engine, Mapping) else facts.status.get("engine")
@@ -430,7 +433,7 @@ def _check_key_rotation(cluster: Cluster) -> HealthFinding:
 
 
 def _check_certificates(facts: HealthFacts) -> HealthFinding:
-    """Of nodes that are up: who is away tells nobody, and renews when it is back."""
+    """Check certificate expiry on live nodes. An offline node reports nothing, and renews when it returns."""
     if not _has_leader(facts):
         return _unknown("certificates")
     ends = {
@@ -577,13 +580,12 @@ def _labels_text(reason: Mapping[str, Any]) -> str:
 
 
 def _check_clocks(facts: HealthFacts) -> HealthFinding:
-    """How far each is from the median of the voters' clocks: by the leader's word, else as asked from here."""
+    """Check each clock against the voters' median, using the leader's measurement if there is one, else ours."""
     off = {m.id: m.clock_ahead_s for m in facts.members if m.clock_ahead_s is not None}
     voters = {member.id for member in facts.members if member.vote in ("leader", "voter")}
     measured = [id for id in facts.clocks if id in voters] or list(facts.clocks)
-    medians = sorted(
-        facts.clocks[id] - off.get(id, 0.0) for id in measured
-    )  # all the same, where the leader has told
+    # These are equal where the leader has reported an offset.
+    medians = sorted(facts.clocks[id] - off.get(id, 0.0) for id in measured)
     off = {id: ahead - medians[(len(medians) - 1) // 2] for id, ahead in facts.clocks.items()} | off
     unmeasured = sorted(facts.clock_errors.keys() - off.keys())
     also = f"; not asked: {', '.join(unmeasured)}" if unmeasured else ""
@@ -623,7 +625,7 @@ def _check_urgent_changes(facts: HealthFacts) -> HealthFinding:
 
 
 def _check_calendars(facts: HealthFacts) -> HealthFinding:
-    """Are they known for long enough? Only where schedules go by them."""
+    """Check that the calendars that schedules use extend far enough into the future."""
     ends = {calendar.name: calendar.definition.get("until") for calendar in facts.calendars}
     last = f"{facts.now + calendar_left_warn:%F}"
     expiring = [calendar for calendar in facts.calendars if (ends[calendar.name] or last) < last]
@@ -646,7 +648,7 @@ def _check_calendars(facts: HealthFacts) -> HealthFinding:
 
 
 def _check_ports(facts: HealthFacts) -> HealthFinding:
-    """Where one kind of port is closed on every node, this machine is not meant to reach it."""
+    """Check that node ports are reachable. A kind of port that is closed on every node is assumed intentional."""
     open_kinds = {endpoint.split()[0] for endpoint, why in facts.ports.items() if not why}
     tried = {endpoint: why for endpoint, why in facts.ports.items() if endpoint.split()[0] in open_kinds}
     if not tried:

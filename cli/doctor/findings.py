@@ -1,4 +1,4 @@
-"""What one check of `doctor` says."""
+"""The result of one `doctor` check."""
 
 from __future__ import annotations
 
@@ -6,13 +6,16 @@ from dataclasses import dataclass
 from typing import Literal
 
 Verdict = Literal["ok", "warn", "fail", "unknown"]
-"""`unknown`: no illness by itself, and no tick either: it could not be checked, or not on this machine, or it is how
-somebody wanted it, and should be known."""
+"""The status of a check.
+
+`unknown` is neither a problem nor a pass. Either the check could not run (at all, or on this machine), or it found a
+deliberate setting that is worth knowing about.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class HealthFinding:
-    """One check: what it is about, how it stands, and what to do unless it is ok."""
+    """The result of one check: its name, verdict and description, and advice if the verdict is not `ok`."""
 
     check: str
     verdict: Verdict

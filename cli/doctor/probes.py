@@ -1,4 +1,4 @@
-"""What `doctor` tries out itself: how quick the disk is, and which ports take connections from here."""
+"""Measurements that `doctor` makes from this machine: disk sync latency and port reachability."""
 
 from __future__ import annotations
 
@@ -19,8 +19,11 @@ connect_timeout_s: Final = 1.0
 
 
 def data_directory(status: Mapping[str, Any]) -> Path | None:
-    """Where the node that told this `status` keeps its data, if that is on this machine and ours to read: there is its
-    id. Its address does not tell: it may listen on all of them, or be reached through a tunnel."""
+    """Return the node's data directory if it is on this machine and readable.
+
+    The test is whether the directory contains the node's id. The address proves nothing, because a node may listen on
+    all interfaces or be reached through a tunnel.
+    """
     directory = Path(str(status.get("data_dir", "")))
     for name in ("raft/node_id", "node_id"):
         try:
@@ -32,8 +35,7 @@ def data_directory(status: Mapping[str, Any]) -> Path | None:
 
 
 def sync_s(directory: Path) -> float | None:
-    """What a write of 4 KiB with its sync takes on the directory's disk: the median of twenty. None: not to be known
-    here."""
+    """Return the median time of 20 synced 4 KiB writes in the directory, or None if it cannot be measured."""
     path = directory / f".doctor-{os.getpid()}"
     took = []
     try:
@@ -55,7 +57,7 @@ def sync_s(directory: Path) -> float | None:
 
 
 async def closed_ports(members: Iterable[Member]) -> dict[str, str]:
-    """Ports of nodes that are up -> why they take no connection from this machine; "" for those that do."""
+    """Map each port of the live nodes to the reason why it is unreachable from here, or "" if it is open."""
     endpoints = [
         f"{what} port {address} of {member.id}"
         for member in members

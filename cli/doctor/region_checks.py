@@ -1,4 +1,4 @@
-"""What `doctor` says about regions. Nothing where no node names one."""
+"""Health checks for regions. They report nothing if no node has a region."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from thaiyyal.api.cluster import Member
 from thaiyyal.api.regions import Region, RegionsOverview
 from thaiyyal.client import ApiError, Client
 
-drain_forgotten_after: Final = timedelta(hours=12)  # maintenance takes a night at most
+drain_forgotten_after: Final = timedelta(hours=12)  # Maintenance takes one night at most.
 
 
 async def gather(client: Client, members: Sequence[Member]) -> RegionsOverview | None:
-    """A cluster without regions is not asked; a node of an earlier release tells nothing."""
+    """Return the regions, or None if the cluster has none or the node is too old to report them."""
     if not any(member.region for member in members):
         return None
     try:
@@ -35,18 +35,21 @@ async def gather(client: Client, members: Sequence[Member]) -> RegionsOverview |
 
 
 def unavailable_regions(view: RegionsOverview | None) -> list[str]:
-    """Regions that are told of as a whole, so that their nodes need not be."""
+    """Return the regions that are reported as a whole, so that their nodes need no findings of their own."""
     return [] if view is None else [each.name for each in view.regions if each.status in ("down", "silent")]
 
 
 def partition_warning(members: Sequence[Member], here: str) -> str:
-    """Said before a recovery is named. `here`: the region of the node that was asked, if it knows no members."""
+    """Return the network partition warning that precedes recovery advice in a multi-region cluster.
+
+    `here` is the responding node's region, which is used if that node knows no members.
+    """
     is_spread = len({member.region for member in members}) > 1 if members else bool(here)
     return f"{MAY_BE_CUT_OFF} " if is_spread else ""
 
 
 def is_only_the_drill(view: RegionsOverview | None) -> bool:
-    """A drill runs, and every voter outside of its region is up."""
+    """Return whether a drill is running and every voter outside its region is up."""
     if view is None or view.drill is None or view.leader_id is None:
         return False
     return all(each.voters_up == each.voters for each in view.regions if each.name != view.drill.region)
@@ -55,7 +58,7 @@ def is_only_the_drill(view: RegionsOverview | None) -> bool:
 def adjust_for_drill(
     waiting: HealthFinding, view: RegionsOverview | None, required: Sequence[object]
 ) -> HealthFinding:
-    """A finding of tasks that nobody can take, as it reads while a drill runs. `required`: the region of each kind."""
+    """Reword a finding about unschedulable tasks if a drill is running. `required` has each task group's region."""
     if view is None or (drill := view.drill) is None:
         return waiting
     advice = f"What it holds back runs after its end; sooner by `{drill_command(drill, '--end')}`."
@@ -66,7 +69,7 @@ def adjust_for_drill(
 
 
 def findings(view: RegionsOverview | None, members: Sequence[Member], now: datetime) -> list[HealthFinding]:
-    """The verdict, and of the rest what is other than usual."""
+    """Return whether the cluster survives the loss of a region, and a finding for each unusual condition."""
     if view is None or not view.regions:
         return []
     found = [_check_fault_tolerance(view)]

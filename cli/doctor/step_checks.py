@@ -1,4 +1,4 @@
-"""`doctor` about steps: what they can reach, which nodes have walls, what the rules have refused. Pure."""
+"""Health checks for steps: network access, packages, the sandbox, resource limits and denials. They do no I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from thaiyyal.api.integrations.packages import Package
 DENIAL_WINDOW_S: Final = 86400.0
 
 EgressLogResponse = Mapping[str, Any]
-"""What `client.access.reach` answers."""
+"""The response of `client.access.reach`."""
 
 
 def check_python_steps(
@@ -22,7 +22,7 @@ def check_python_steps(
     egress_log: EgressLogResponse | None,
     added: Sequence[Package] = (),
 ) -> HealthFinding:
-    """Without walls no illness, and no tick either: nobody checks what they do."""
+    """Report what Python steps can access. Without the sandbox they are unrestricted, and the verdict is `unknown`."""
     if not any("modules" in status for status in statuses.values()):
         return HealthFinding(
             "python steps", "unknown", "not known: the nodes that could be asked do not tell"
@@ -54,7 +54,7 @@ def check_python_steps(
 
 
 def check_packages(found: Sequence[Package]) -> list[HealthFinding]:
-    """Nothing where there are none."""
+    """Check that every live node has every package. Report nothing if there are no packages."""
     lacking: dict[tuple[str, str], list[str]] = {}
     for package in found:
         for node, reason in package.lacking.items():
@@ -72,7 +72,7 @@ def check_packages(found: Sequence[Package]) -> list[HealthFinding]:
 def check_sandbox(
     members: Sequence[Member], statuses: Mapping[str, Mapping[str, Any]], egress_log: EgressLogResponse | None
 ) -> list[HealthFinding]:
-    """Nothing where there are neither Python steps nor rules that ask for walls."""
+    """Check which nodes have a sandbox. Report nothing if no node loads Python steps and no rule needs one."""
     sandboxed_tenants = egress_log["tenants_behind_walls"] if egress_log is not None else []
     loads = [bool(status.get("modules")) for status in statuses.values() if not status.get("witness")]
     up = [member for member in members if member.status == "up" and not member.witness]
@@ -99,7 +99,7 @@ def check_sandbox(
             )
         ]
     whose = "all tenants" if "*" in sandboxed_tenants else f"tenant {abbreviate_list(sandboxed_tenants)}"
-    if not any(loads) and len(loads) >= len(up):  # `http` steps need none
+    if not any(loads) and len(loads) >= len(up):  # `http` steps need no sandbox.
         return [
             HealthFinding(
                 "walls", "unknown", f"Python steps of {whose} would have no node: walls are {text}", advice
@@ -109,7 +109,7 @@ def check_sandbox(
 
 
 def check_resource_limits(members: Sequence[Member]) -> list[HealthFinding]:
-    """How steps with `resources` are held to them, and what there is for such steps. Being watched is no illness."""
+    """Report how nodes enforce `resources`, and their capacity. Monitoring instead of kernel limits is still `ok`."""
     up = [member for member in members if member.status == "up" and member.offered is not None]
     if not up:
         return []
@@ -119,7 +119,7 @@ def check_resource_limits(members: Sequence[Member]) -> list[HealthFinding]:
 
 
 def check_denials(egress_log: EgressLogResponse | None) -> list[HealthFinding]:
-    """Of the last day, unless the step may have it by now."""
+    """Warn about access that steps were denied in the last day, unless it has been permitted since."""
     uses = [use for use in (egress_log["uses"] if egress_log is not None else ()) if use["now"] != "yes"]
     if not uses:
         return []

@@ -1,4 +1,4 @@
-"""What `doctor` says of triggers."""
+"""Health checks for message triggers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _UNHEALTHY_STATES: Final = {"failing": "fails", "no_node": "has no node", "held_
 
 
 async def gather(client: Client) -> dict[str, MessageTriggerStatus]:
-    """By the names of their schedules. Who may not see them is told nothing about them."""
+    """Return the triggers by schedule name, or none if the caller may not list them."""
     found: dict[str, MessageTriggerStatus] = {}
     cursor = None
     with suppress(ApiError):
@@ -28,7 +28,7 @@ async def gather(client: Client) -> dict[str, MessageTriggerStatus]:
 
 
 def findings(triggers: Mapping[str, MessageTriggerStatus]) -> list[HealthFinding]:
-    """One for each kind of trouble, or one that there is none."""
+    """Return one warning for each kind of problem, or one `ok` finding if all triggers are healthy."""
     found = []
     for state, words in _UNHEALTHY_STATES.items():
         if names := [name for name, each in triggers.items() if each.state == state]:

@@ -1,0 +1,4 @@
+"""The `try` and `drafts` commands, for test runs and editor drafts.
+
+Start with commands/try.py. sample_runs.py implements `run --samples`.
+"""

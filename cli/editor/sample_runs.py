@@ -1,4 +1,4 @@
-"""`run --samples`: a workflow tried on a sample, here or on a node, and what that has come to, for people."""
+"""Runs a workflow on sample data for `run --samples`, and prints the result of a local or remote test run."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ _STEPS_SHOWN: Final = 60
 
 
 def read_sample_file(path: str) -> dict[str, Any]:
-    """Ends the command for what is no object."""
+    """Read a sample file. Anything but an object ends the command."""
     source = read_object(path, "a sample is a JSON object")
     print_source_warnings(path, source)
     return dict(source.value)
 
 
 def with_inputs(sample: dict[str, Any], inputs: Mapping[str, Any] | None) -> dict[str, Any]:
-    """These go before its own."""
+    """Return the sample with `inputs` overriding its own inputs."""
     if not inputs or not isinstance(sample.get("inputs"), dict | None):
         return sample
     return sample | {"inputs": {**(sample.get("inputs") or {}), **inputs}}
 
 
 def run_sample_locally(text: str, sample: Mapping[str, Any], modules: Sequence[str]) -> SampleVerdict:
-    """Without a node. Ends the command for a workflow or a sample that is wrong."""
+    """Run a workflow on a sample without a node. An invalid workflow or sample ends the command."""
     from msgspec import json
 
     from cli.executions.local_run import begin_attempt, load_user_types
@@ -52,7 +52,7 @@ def run_sample_locally(text: str, sample: Mapping[str, Any], modules: Sequence[s
 
 
 def finish_test_run(verdict: SampleVerdict, *, as_json: bool) -> None:
-    """Print it; the exit status is 1 unless it has passed."""
+    """Print the verdict, and exit with status 1 unless the test run passed."""
     if as_json:
         print_json(verdict.raw)
     else:
@@ -62,7 +62,7 @@ def finish_test_run(verdict: SampleVerdict, *, as_json: bool) -> None:
 
 
 def print_verdict(verdict: SampleVerdict) -> None:
-    """The steps that ran, the result, and what differs."""
+    """Print the steps that ran, the result, and any differences from the expected values."""
     console = out_console()
     rows = [_row(step) for step in verdict.steps[:_STEPS_SHOWN]]
     if rows:

@@ -1,4 +1,4 @@
-"""Changes of executions that operators ask for: their options, and what became of each."""
+"""Shared options and reporting for commands that change several executions, such as `cancel`."""
 
 from __future__ import annotations
 
@@ -66,8 +66,11 @@ def change_command(
 def change_each(
     addresses: list[str], ids: Sequence[str], change: Callable[[Client, str], Awaitable[Execution]]
 ) -> list[tuple[str, ChangeOutcome]]:
-    """What became of each: one that is refused, or waits for others, holds up no other. Raises the refusal of the only
-    one."""
+    """Apply `change` to each execution, and return (id, outcome) pairs.
+
+    A change that is rejected or needs approval does not block the others. With a single id, its error is raised
+    instead.
+    """
 
     when = current_approval_settings()
 
@@ -80,7 +83,7 @@ def change_each(
             return id, error
 
     async def request(client: Client) -> list[tuple[str, ChangeOutcome]]:
-        if when.wait and when.urgent is None:  # whoever agrees sees them all, not one after the other
+        if when.wait and when.urgent is None:  # Lets the approver see all requests at once.
             return await asyncio.gather(*(one(client, id) for id in ids))
         return [await one(client, id) for id in ids]
 
@@ -88,7 +91,7 @@ def change_each(
 
 
 def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]]) -> None:
-    """Each with its reason, and what waits for others. Ends the command when there is one."""
+    """Print each change that was rejected, not done or is pending approval, and end the command if there is any."""
     refused = [(id, outcome) for id, outcome in outcomes if isinstance(outcome, ApiError)]
     for id, error in refused:
         click.echo(f"{id}: {error.detail or error.title} ({error.code})", err=True)
@@ -109,7 +112,7 @@ def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]]) -> None:
 
 
 def show_changed(outcomes: Sequence[tuple[str, ChangeOutcome]], *, as_json: bool) -> None:
-    """The executions that were changed, and why others were not."""
+    """Print the changed executions, and the reasons why the others were not changed."""
     executions = [outcome for _, outcome in outcomes if isinstance(outcome, Execution)]
     if as_json:
         print_json([execution.raw for execution in executions])

@@ -1,4 +1,4 @@
-"""The options of `fork` and what it does with them: as a command, and in the dialogue of `debug`."""
+"""The options and implementation of `fork`, shared by the command and the `debug` prompt."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from thaiyyal.client import Client
 
 @dataclass(frozen=True, slots=True)
 class ForkArguments:
-    """What `fork_options` give, as it was typed."""
+    """The values of `fork_options`, before they are validated."""
 
     from_step: str | None
     at: int | None
@@ -41,7 +41,7 @@ class ForkArguments:
 
 
 def iteration_option(help: str) -> Callable[[Command], Command]:
-    """`--path 2,0`."""
+    """Return the `--path` option, which selects a loop iteration such as `2,0`."""
 
     def read(context: click.Context, parameter: click.Parameter, text: str | None) -> tuple[int, ...] | None:
         try:
@@ -53,7 +53,7 @@ def iteration_option(help: str) -> Callable[[Command], Command]:
 
 
 def fork_options(command: Command) -> Command:
-    """The fields of a Wish."""
+    """Add an option or argument for each field of `ForkArguments`."""
     options: list[Callable[[Command], Command]] = [
         click.argument("from_step", metavar="[STEP]", required=False),
         click.option(
@@ -100,7 +100,7 @@ def fork_options(command: Command) -> Command:
 
 
 def fork(addresses: list[str], execution_id: str, arguments: ForkArguments, *, as_json: bool) -> None:
-    """Start it and show it, or show what it would do."""
+    """Start the fork and print it, or print its forecast for a dry run."""
     options = _options(arguments)
     if arguments.from_step is not None and arguments.from_step.endswith("]") and arguments.path is None:
         resolved = call_node(addresses, partial(_resolve_step, execution_id, arguments.from_step))
@@ -127,7 +127,7 @@ def fork(addresses: list[str], execution_id: str, arguments: ForkArguments, *, a
 
 
 async def _resolve_step(execution_id: str, text: str, client: Client) -> StepTarget:
-    """`discount[2]` is a step in a round, unless a step has just this id."""
+    """Interpret `discount[2]` as an iteration of a step, unless a step has exactly that id."""
     steps = (await client.get(execution_id, steps=True)).steps or ()
     return StepTarget(text) if any(step.id == text for step in steps) else parse_step_target(text)
 

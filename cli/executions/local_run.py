@@ -1,4 +1,4 @@
-"""`run --local`: a workflow in this process, without a node; and step types of the user's own."""
+"""Runs a workflow in this process for `run --local`, and loads user-defined step types."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ _NO_PACKAGES = "Steps of packages run only on a node: leave out --local."
 
 
 def load_user_types(modules: Sequence[str]) -> Mapping[str, StepType]:
-    """The step types of these modules. Ends the command with one line for a module that cannot be used."""
+    """Load the step types of the given modules. An unusable module ends the command with a one-line error."""
     if not modules:
         return {}
     try:
@@ -68,7 +68,7 @@ def run_locally(
     allow_localhost: bool,
     proxies: Proxies,
 ) -> Execution:
-    """Run a workflow to its end. Ends the command for a workflow that does not load."""
+    """Run a workflow to completion in this process. An invalid workflow ends the command."""
     user_types = load_user_types(modules)
     inputs = None if inputs is None else msgspec_json.decode(files.to_json(inputs))
     try:
@@ -81,7 +81,7 @@ def run_locally(
     if any(
         package_step_hint(step.type) and step.type not in definition.step_types for step in definition.steps
     ):
-        note(_NO_PACKAGES)  # level 1 fails only when it comes to such a step
+        note(_NO_PACKAGES)  # Language version 1 fails only when it reaches such a step.
     settings = Settings(allow_http=allow_http, allow_localhost=allow_localhost)
     client = AiohttpClient(proxies=proxies)
     if definition.level == 1:
@@ -107,7 +107,7 @@ def run_locally(
         raise _invalid_workflow_error(error.message, problems, hint) from None
     if any(segment.policy is not None and segment.policy.resources for segment in plan.segments):
         note("A local run reserves nothing and holds no step to its `resources`: a node does.")
-    if compiled.python_steps:  # whatever nodes it names, they are those of this process
+    if compiled.python_steps:  # Ignore node requirements, because every step runs here.
         compiled = replace(compiled, control=plan.control(), control_bytes=encode(plan.control()))
     return asyncio.run(_run_v2(compiled, plan, bound, settings, user_types, client))
 
@@ -120,7 +120,7 @@ async def _run_v2(
     user_types: Mapping[str, StepType],
     client: AiohttpClient,
 ) -> Execution:
-    """Loops, guards and parallel branches: decided by the coordinator's own rules, in this process."""
+    """Run a version 2 workflow, using the coordinator's own logic for loops, guards and parallel branches."""
     services = Services(settings=settings, now=lambda: datetime.now(UTC), http=client, step_types=user_types)
 
     metered: list[dict[str, float]] = []
@@ -180,7 +180,7 @@ async def _run_v1(
 
 
 def begin_attempt(task: Task) -> None:
-    """Lends the Python steps of this task their `ctx`; what they meter is not told."""
+    """Provide `ctx` to the Python steps of a task. Their metered usage is discarded."""
     current_attempt.set(_LocalAttempt(task, []))
 
 
@@ -196,7 +196,7 @@ def _invalid_workflow_error(text: str, problems: list[tuple[str, str]], hint: st
 
 
 def _execution(result: LocalRunResult, started: float, *, steps_total: int) -> Execution:
-    """The result as the API would show it."""
+    """Convert a local result to the `Execution` that the API would return."""
     error = result.error
     raw: dict[str, Any] = {
         "id": result.execution_id,
@@ -225,7 +225,7 @@ def _json(value: Any) -> Any:
 
 
 def _whole_task(execution_id: str) -> Task:
-    """Level 1 runs in one go: this stands for all of it."""
+    """Return a placeholder task for a whole version 1 workflow, which runs in a single pass."""
     return Task(
         execution_id=execution_id,
         segment=0,
@@ -244,16 +244,16 @@ def _whole_task(execution_id: str) -> Task:
 
 
 class _LocalAttempt:
-    """An attempt of a local run: what a step logs goes to standard error."""
+    """The attempt context of a local run. Step logs go to standard error."""
 
     cancelled = False
     step = ""
 
     def __init__(self, task: Task, metered: list[dict[str, float]]) -> None:
-        """`metered`: of the whole run; the sums of each step that meters are added to it."""
+        """Create the attempt. Each step's meter totals are appended to `metered`, which the whole run shares."""
         self.task = task
         self._metered = metered
-        self._by_step: dict[str, dict[str, float]] = {}  # at level 1 this stands for many attempts
+        self._by_step: dict[str, dict[str, float]] = {}  # In version 1, one object serves all steps.
 
     def ask(self, step: str, what: str, thing: str) -> Any:
         argument = "" if what == "certificate" else repr(thing)
@@ -270,16 +270,16 @@ class _LocalAttempt:
         return self.secret(step, name)
 
     def hide(self, name: str, value: str) -> None:
-        """It is given nothing."""
+        """Do nothing, because a local run has no secrets to redact."""
 
     def hide_token(self, token: str) -> None:
-        """Nor that."""
+        """Do nothing, because a local run has no tokens to redact."""
 
     def last_heartbeat(self) -> bytes | None:
         return None
 
     def report_heartbeat(self, details: bytes) -> None:
-        """Nobody waits for it here."""
+        """Do nothing, because a local run does not monitor heartbeats."""
 
     def report_metered(self, name: str, amount: float) -> None:
         new: dict[str, float] = {}
@@ -289,5 +289,5 @@ class _LocalAttempt:
         add_metered(sums, name, amount)
 
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
-        """Show it."""
+        """Print the log line on standard error."""
         click.echo(text + "".join(f"  {name}={value}" for name, value in fields.items()), err=True)

@@ -1,4 +1,4 @@
-"""An execution as it goes on, and its end, which is the exit status of the command."""
+"""Shows the progress of an execution, and turns its outcome into the command's exit status."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ _REFUSALS_SHOWN = 5
 async def follow(
     client: Client, execution: Execution, count: StepCount, *, as_json: bool, lines: bool
 ) -> Execution:
-    """The execution at its end. Meanwhile: a live board on a terminal, else lines if `lines`, else nothing."""
+    """Follow an execution until it ends, and return it.
+
+    A terminal shows a live display. Otherwise, one line is printed for each event if `lines` is set.
+    """
     try:
         events = _events_with_breakpoint_notices(client, execution.id)
         if as_json or not err_console().is_terminal:
@@ -54,7 +57,10 @@ async def follow(
 
 
 async def _events_with_breakpoint_notices(client: Client, execution_id: str) -> AsyncIterator[Event]:
-    """Its events. Of each step it is told once that it is held, if it still is: that may take a day."""
+    """Yield the execution's events, and report each step that is still paused at a breakpoint, once.
+
+    Such a pause can last a day.
+    """
     reported: set[str | None] = set()
     async for event in client.events(execution_id):
         yield event
@@ -83,7 +89,10 @@ async def _draw(client: Client, execution_id: str, events: AsyncIterator[Event],
 
 
 async def fetch_access_denials(client: Client, execution: Execution) -> list[str]:
-    """What the steps of a failed one were refused, beside its error: a library only says that it cannot connect."""
+    """Return the access denials of a failed execution that its error does not mention.
+
+    A library that is denied a connection usually reports only that it cannot connect.
+    """
     if execution.error is None:
         return []
     try:
@@ -96,7 +105,7 @@ async def fetch_access_denials(client: Client, execution: Execution) -> list[str
 def finish(
     execution: Execution, count: StepCount | None, *, as_json: bool, refusals: Sequence[str] = ()
 ) -> None:
-    """Print an ended execution; the command's exit status follows from it."""
+    """Print an ended execution, and exit with an error status unless it completed."""
     if as_json:
         print_json(execution.raw)
     else:
@@ -105,12 +114,12 @@ def finish(
             click.echo(f"refused   {one_line(text)}")
         if refusals:
             note(f"what would change that: thaiyyal-node why {execution.id}")
-        if count is not None:  # a node has it
+        if count is not None:  # It ran on a node, so `get` can fetch its files.
             print_save_hint(execution)
     exit_unless_completed(execution.status)
 
 
 def exit_unless_completed(status: str) -> None:
-    """The exit status of a command that ran an execution to its end."""
+    """Exit with status 1 unless the execution completed."""
     if status != "completed":
         raise SystemExit(exits.NOT_OK)

@@ -1,4 +1,4 @@
-"""`get --save`: the files of a result, written where they are wanted."""
+"""Saves the files in an execution's result, for `get --save`."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from thaiyyal.files import File
 
 
 def save_files(result: Any, target: str) -> None:
-    """Into a directory under their own names, or the only one into a file. Ends the command where that cannot be.
+    """Save the result's files in the directory `target`, or its only file as `target`.
 
-    Names come from outside, so nothing that is there already is written over but a file that was named outright.
+    File names are untrusted, so an existing file is overwritten only if `target` names it. A failure ends the command.
     """
     files = list(_files_in(result, ""))
     path = Path(target)
@@ -39,14 +39,14 @@ def save_files(result: Any, target: str) -> None:
     taken: set[str] = set()
     for location, file in files:
         name = _name_of(location, file)
-        if name in taken:  # of two with one name the second tells where it stands
+        if name in taken:  # Prefix a duplicate with its location in the result.
             name = f"{_as_name(location)}-{name}"
         taken.add(name)
         _write(path / name, file, "xb")
 
 
 def print_save_hint(execution: Execution) -> None:
-    """How to get the files of a result, which is shown without their content."""
+    """Print how to save the result's files, if it has any, because their content is not shown."""
     if next(_files_in(execution.final_output, ""), None) is not None:
         note(f"its files: thaiyyal-node get {execution.id} --save DIR")
 
@@ -63,7 +63,7 @@ def _files_in(value: Any, location: str) -> Iterator[tuple[str, File]]:
 
 
 def _name_of(location: str, file: File) -> str:
-    """Its own name without folders; else where it stands in the result."""
+    """Return the file's base name, or else a name derived from its location in the result."""
     name = re.split(r"[/\\]", file.name or "")[-1].strip()
     if name.strip(".") and name.isprintable():
         return name

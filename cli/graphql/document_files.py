@@ -1,4 +1,7 @@
-"""GraphQL documents in files. A trusted one is known by the hash of its text, so all commands read them here."""
+"""Reads GraphQL documents from files.
+
+A trusted document is identified by the hash of its text, so every command must normalize it through this module.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,14 @@ from typing import Final, NamedTuple
 
 from cli.common.files import InvalidDocumentFile, file_bytes_max, read_bytes, text_of
 
-_BLANK: Final = " \t\n\x1a"  # the last is the end of a file to old programs of Windows
+_BLANK: Final = " \t\n\x1a"  # Old Windows programs end a file with Ctrl-Z.
 
 
 class DocumentFile(NamedTuple):
-    """`is_as_saved`: the text in UTF-8 is the very bytes of the file, so that `sha256sum` gives its id."""
+    """A GraphQL document read from a file.
+
+    `is_as_saved` is true if normalization changed no byte, so that `sha256sum` gives the document's id.
+    """
 
     path: str
     text: str
@@ -20,13 +26,16 @@ class DocumentFile(NamedTuple):
 
     @property
     def id(self) -> str:
-        """As a trusted document."""
+        """The id that the text has as a trusted document."""
         return f"sha256:{hashlib.sha256(self.text.encode()).hexdigest()}"
 
 
 def read_document(path: str) -> DocumentFile:
-    """Without what systems and editors add: encoding, byte-order marks, CR, blank lines at the end. Nothing is added,
-    not even a last line end, and lines and columns stay. `-`: standard input. Ends the command for what is no text."""
+    """Read and normalize a document from a file, or from standard input for `-`.
+
+    Byte-order marks, CRs and trailing blank lines are removed. Nothing is added, not even a final newline, and line and
+    column numbers are preserved. A file that is empty or not text ends the command.
+    """
     content = read_bytes(path, file_bytes_max)
     text = text_of(path, content).lstrip("\ufeff")
     end = len(text.rstrip(_BLANK))

@@ -1,4 +1,4 @@
-"""What `import` writes, and what it says."""
+"""Writes the files that `import` generates, and prints its report."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ _HEADINGS: Final = {"not_carried_over": "Not carried over", "different": "Differ
 def write_imported_files(
     imported: ImportResult, folder: Path, *, source: Path | None, force: bool
 ) -> list[Path]:
-    """The paths of the workflows and the other files. Ends the command before the first, if one may not be written."""
+    """Write the workflows and supporting files, and return their paths.
+
+    If any of them may not be written, the command ends before writing the first.
+    """
     texts = [
         (folder / f"{id}.json", json.dumps(tree, indent=2, ensure_ascii=False) + "\n")
         for id, tree in imported.workflows.items()

@@ -1,4 +1,4 @@
-"""The fields of a connection, from `-f`, `--ask` and `--unset`. No message repeats a value."""
+"""Reads the fields of a connection from `-f`, `--ask` and `--unset`. Error messages never include a value."""
 
 from __future__ import annotations
 
@@ -14,13 +14,17 @@ from cli.ui.wait_notices import waiting_for
 from thaiyyal.api.integrations.connections import ConnectionType
 
 _FILE_BYTES: Final = 1024 * 1024
-_TERMINAL_LINE_BYTES: Final = 4095  # Linux drops the rest of a line
+_TERMINAL_LINE_BYTES: Final = 4095  # Linux truncates longer terminal lines.
 
 
 def read_connection_fields(
     type: ConnectionType, written: Sequence[str], asked: Sequence[str], unset: Sequence[str]
 ) -> dict[str, Any]:
-    """Each as its type's schema wants it. Nothing is read or asked for before all names are right."""
+    """Return the field values, converted to the types in the connection's schema.
+
+    `written`, `asked` and `unset` are the values of `-f`, `--ask` and `--unset`. All field names are checked before any
+    file is read or any prompt is shown.
+    """
     properties = type.schema.get("properties", {})
     if not all("=" in each for each in written):
         raise click.UsageError("-f takes NAME=VALUE, NAME=@FILE or NAME=@- for standard input")
@@ -51,12 +55,12 @@ def read_connection_fields(
 
 
 def is_secret(schema: Mapping[str, Any]) -> bool:
-    """Also a field that has one in it."""
+    """Return whether a field is a secret or contains one."""
     return '"x-secret": true' in json.dumps(schema)
 
 
 def json_types_of(schema: Mapping[str, Any]) -> list[str]:
-    """The types of JSON that a field takes, without null."""
+    """Return the JSON types that a field accepts, excluding null."""
     own = schema.get("type", [])
     kinds = [own] if isinstance(own, str) else list(own)
     kinds += ["string" for each in schema.get("enum", ()) if isinstance(each, str)]
@@ -65,7 +69,7 @@ def json_types_of(schema: Mapping[str, Any]) -> list[str]:
 
 
 def _value(text: str, kinds: Sequence[str]) -> Any:
-    """What does not fit stays a text: the node says what is wrong with it."""
+    """Convert text to one of the JSON types. Invalid text is left as it is, for the node to report."""
     is_array = "array" in kinds and text.lstrip().startswith("[")
     if "string" in kinds and not is_array:
         return text

@@ -1,5 +1,7 @@
-"""uv and the package index, as `packages add` uses them. The index's address and password stay on this machine: they
-are in no argument of uv, and in no message."""
+"""Builds, resolves and downloads wheels with uv and a package index, for `packages add`.
+
+The index URL and password stay on this machine, and never appear in uv's arguments or in messages.
+"""
 
 from __future__ import annotations
 
@@ -34,20 +36,20 @@ _INDEX_VARIABLES: Final = ("UV_DEFAULT_INDEX", "UV_INDEX_URL", "PIP_INDEX_URL")
 _EXTRA_INDEX_VARIABLES: Final = ("UV_INDEX", "UV_EXTRA_INDEX_URL")
 _PATH_VARIABLES: Final = ("SSL_CERT_FILE", "SSL_CERT_DIR", "NETRC", "UV_CONFIG_FILE", "UV_DEFAULT_INDEX")
 _ACCESS_HINT: Final = "a login goes into --index-url or ~/.netrc, a CA into SSL_CERT_FILE"
-_GLIBCS: Final = (17, 28, *range(31, 41))  # that uv has a platform for
+_GLIBCS: Final = (17, 28, *range(31, 41))  # The glibc minor versions that uv supports.
 _UV_TIMEOUT_S: Final = 900.0
 _READ_TIMEOUT_S: Final = 60.0
 
 
 class WheelResolutionError(exits.Stop):
-    """There are no wheels that do for a kind of machine."""
+    """No compatible wheels exist for a platform."""
 
     def __init__(self, message: str) -> None:
         super().__init__(strip_control_chars(message), exits.NOT_OK)
 
 
 class LockedWheel(NamedTuple):
-    """A wheel of a pylock.toml. `sha256` is empty where an index tells none."""
+    """A wheel listed in a pylock.toml. `sha256` is empty if the index provides no hash."""
 
     name: str
     version: str
@@ -57,7 +59,7 @@ class LockedWheel(NamedTuple):
 
 
 def read_lock(text: str, folder: Path) -> list[LockedWheel]:
-    """Its wheels. `folder`: where its paths begin. Raises ValueError."""
+    """Return the wheels in a pylock.toml whose paths are relative to `folder`. Raises `ValueError`."""
     found = []
     try:
         for package in tomllib.loads(text)["packages"]:
@@ -74,21 +76,25 @@ def read_lock(text: str, folder: Path) -> list[LockedWheel]:
 
 
 def sha256_of(path: Path) -> str:
-    """Raises OSError."""
+    """Return a file's SHA-256 in hex. Raises `OSError`."""
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 @dataclass(frozen=True, slots=True)
 class PackageIndex:
-    """`url`: what was typed; without it that of the environment, of uv's settings, or PyPI. `scratch`: for files."""
+    """A package index, accessed through uv.
+
+    Without `url`, the index comes from the environment or uv's settings, or is PyPI. `scratch` is a directory for
+    temporary files.
+    """
 
     scratch: Path
     url: str | None = field(default=None, repr=False)
     is_off: bool = False
 
     def build(self, project: Path) -> Path:
-        """The wheel of a folder with a pyproject.toml. Raises Stop."""
+        """Build a wheel from a folder with a pyproject.toml. Raises `Stop` on failure."""
         built = self.scratch / "built"
         self._uv(
             f"{project} cannot be built", "build", "--wheel", "--out-dir", str(built), str(project.resolve())
@@ -104,7 +110,10 @@ class PackageIndex:
         preferred: Sequence[str],
         folders: Sequence[Path],
     ) -> list[LockedWheel]:
-        """The best wheel of each library. `preferred`: pins that are taken where they fit. Raises Unresolved, Stop."""
+        """Return the best wheel of each dependency for the machine, using the `preferred` pins where possible.
+
+        Raises `WheelResolutionError` or `Stop`.
+        """
         inputs = {
             "wanted": [requirement],
             "constraints": constraints,
@@ -129,7 +138,7 @@ class PackageIndex:
         return list(best.values())
 
     def fetch(self, wheel: LockedWheel) -> Path:
-        """With the hash that the index has told. Raises Stop."""
+        """Download a wheel and verify it against the index's hash. Raises `Stop` on failure."""
         address = urlsplit(wheel.url)
         path = Path(unquote(address.path)) if address.scheme == "file" else self.scratch / wheel.file
         if not path.exists():
@@ -167,7 +176,7 @@ class PackageIndex:
         return content
 
     def _credentials(self, url: str) -> str:
-        """`user:password`; that of an index goes to its own host alone."""
+        """Return `user:password` for a URL. An index's credentials are sent only to that index's own origin."""
         target = urlsplit(url)
         for each in map(urlsplit, [*self._all_urls(), url]):
             if each.username and (each.scheme, each.hostname, each.port) == (
@@ -185,13 +194,13 @@ class PackageIndex:
         return self.url or next(filter(None, map(os.environ.get, _INDEX_VARIABLES)), "")
 
     def _all_urls(self) -> list[str]:
-        """All that uv is given, without the names that it allows before them."""
+        """Return every index URL that uv receives, without its optional `name=` prefix."""
         extra = [each for name in _EXTRA_INDEX_VARIABLES for each in os.environ.get(name, "").split()]
         given = [self.url] if self.url else [self._default_url(), *extra]
         return [re.sub(r"^[\w.-]+=", "", each) for each in given if each]
 
     def _uv(self, failure: str, *arguments: str) -> None:
-        if not all(map(_is_valid_index_url, self._all_urls())):  # uv would show it, with its password
+        if not all(map(_is_valid_index_url, self._all_urls())):  # uv's own error would reveal the password.
             raise exits.Stop(
                 "the address of the index cannot be read: write https://USER:PASSWORD@HOST/simple, with %2F, %3F, "
                 "%23 and %20 for /, ?, # and a space in the password",
@@ -231,14 +240,14 @@ class PackageIndex:
         if done.returncode:
             stderr = "\n".join(line for line in done.stderr.splitlines() if not line.startswith("warning:"))
             stderr = re.sub(r"(?<=://)\S*@", "", stderr)[-3000:]
-            if "Failed to fetch" in stderr:  # no reason to leave a kind of machine out
+            if "Failed to fetch" in stderr:  # A network error must not cause a platform to be skipped.
                 text = f"the index cannot be asked; uv says:\n{stderr}\nCheck its address; {_ACCESS_HINT}."
                 raise exits.Stop(strip_control_chars(text), exits.NOT_OK)
             raise WheelResolutionError(f"{failure}; uv says:\n{stderr}")
 
 
 def _is_valid_index_url(text: str) -> bool:
-    """Of a folder, or one in which it is clear where the login ends."""
+    """Return whether the text is a folder, or a URL whose credentials are unambiguously delimited."""
     try:
         parts = urlsplit(text)
         is_remote = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
@@ -251,13 +260,13 @@ def _is_valid_index_url(text: str) -> bool:
 
 
 def _seed_lock(pins: Sequence[str]) -> str:
-    """uv keeps the versions that it finds in the file that it is to write."""
+    """Return a lock file with the given pins. uv prefers the versions that its output file already has."""
     rows = ['{{ name = "{}", version = "{}" }}'.format(*pin.split("==")) for pin in dict.fromkeys(pins)]
     return f'lock-version = "1.0"\ncreated-by = "uv"\npackages = [{", ".join(rows)}]\n'
 
 
 def uv_platform(platform: str) -> str:
-    """What uv calls a machine whose best wheels have this tag."""
+    """Convert a wheel platform tag to uv's name for the platform."""
     found = re.fullmatch(r"([a-z]+)_(?:\d+_(\d+)_)?(\w+)", platform)
     if found is None:
         return platform

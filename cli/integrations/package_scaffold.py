@@ -1,4 +1,4 @@
-"""`packages new`: a step package to begin with, made of the files in package_template/."""
+"""The `packages new` command, which generates a starter package from the files in package_template/."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ _NAME_CHARS_MAX: Final = 60
 @click.command("new")
 @click.argument("name")
 def new_command(name: str) -> None:
-    """Write a package into ./NAME: steps, a connection and a trigger, with tests that need no node."""
+    """Create a starter package in ./NAME.
+
+    It contains steps, a connection and a trigger, with tests that run without a node.
+    """
     if len(name) > _NAME_CHARS_MAX or not _NAME.fullmatch(name):
         raise click.UsageError(
             f"{name[:80]!r} is no name for a package: up to {_NAME_CHARS_MAX} lower-case letters, digits and `-`, "

@@ -1,4 +1,4 @@
-"""A package and its libraries, from where they are into the cluster."""
+"""Collects the wheels of a package and its dependencies, and uploads them to the cluster."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def add_package(
     lock: Path | None = None,
     partial: bool = False,
 ) -> Package:
-    """The arguments are those of `packages add`. Ends the command where the wheels are not to be had."""
+    """Add a package, given the arguments of `packages add`. End the command if its wheels are unavailable."""
     import msgspec
 
     from cli.integrations.package_index import PackageIndex
@@ -60,7 +60,7 @@ def add_package(
 
 
 async def _stored_pins(client: Client, name: str) -> dict[str, list[str]]:
-    """Their pins, by the versions that the cluster has of a package."""
+    """Return the pinned dependencies of each version of the package that the cluster already has."""
     versions = [
         await client.packages.get(each.pin) for each in await client.packages.list() if each.name == name
     ]

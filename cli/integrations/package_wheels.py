@@ -1,6 +1,6 @@
-"""From what `packages add` is given to the wheels for every kind of machine in the cluster.
+"""Finds the wheels that `packages add` needs for every platform in the cluster.
 
-What lies on this machine goes before what an index has under the same name; where that is enough, no index is asked.
+Local wheels take precedence over those of the same name in an index. If they are sufficient, no index is contacted.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from node.features.integrations.packages.wheel_files import InspectedWheel, find
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
 
 _FIRST_PARTY_PREFIX: Final = "thaiyyal-"
-"""The project's own packages are on no public index: whatever has such a name there is a stranger's."""
+"""The project's packages are not on any public index, so a public package with this prefix is untrusted."""
 
 
 class VersionNotBundled(exits.Stop):
@@ -46,7 +46,7 @@ class VersionNotBundled(exits.Stop):
 
 
 class WheelCollector:
-    """Of one package. Everything raises Stop, RequestInvalid and OSError."""
+    """Collects the wheels of one package. Methods raise `Stop`, `RequestInvalid` or `OSError`."""
 
     def __init__(
         self, source: str, index: PackageIndex, *, folders: Sequence[Path], lock: Path | None
@@ -83,8 +83,10 @@ class WheelCollector:
     def wheels(
         self, machines: Sequence[MachineKind], *, kept: Mapping[str, Sequence[str]], partial: bool
     ) -> dict[Path, list[str]]:
-        """Each with the machines that it is for. `kept`: the pins of the libraries, by the versions that the cluster
-        has of the package."""
+        """Return each wheel with the names of the machines that need it.
+
+        `kept` has the pinned dependencies of each version of the package that the cluster already has.
+        """
         found: dict[Path, list[str]] = {}
         versions = {version: list(pins) for version, pins in kept.items()}
         for number, machine in enumerate(machines, 1):
@@ -132,7 +134,7 @@ class WheelCollector:
         return Requirement(f"{own.name}=={own.version}")
 
     def _add_local(self, paths: Sequence[Path]) -> list[InspectedWheel]:
-        """Of two with one name the first."""
+        """Register local wheels, skipping file names that are already registered."""
         files = {each.file for each in self._local}
         read = {
             path.resolve(): read_wheel(path, sha256="", payload="")
@@ -143,7 +145,7 @@ class WheelCollector:
         return list(read.values())
 
     def _pin_version(self, version: str) -> None:
-        """All machines get this version of the package."""
+        """Use this version of the package for all machines."""
         self._requested = Requirement(f"{self.name}=={version}")
         self._local = {
             each: path
@@ -152,7 +154,7 @@ class WheelCollector:
         }
 
     def _wheels_for(self, machine: MachineKind, versions: dict[str, list[str]]) -> list[Path]:
-        """With the same versions of libraries as other machines have, where there are such builds."""
+        """Return the wheels for one machine, using the same dependency versions as other machines where possible."""
         try:
             return [self._local[each] for each in select_wheels(self.name, list(self._local), machine)]
         except NoCompatibleBuild as error:
@@ -205,7 +207,7 @@ class WheelCollector:
 
 
 def _wheels_in(folder: Path) -> list[Path]:
-    """Without the `._NAME` that macOS puts beside each file of an archive or a stick."""
+    """List a folder's wheels, ignoring the `._NAME` metadata files that macOS adds to archives and USB drives."""
     return sorted(folder.glob("[!.]*.whl"))
 
 

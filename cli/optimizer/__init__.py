@@ -1,1 +1,1 @@
-"""What `optimize` does and prints."""
+"""The subcommands of `optimize`, and their output. Read `suggestions.py` first."""

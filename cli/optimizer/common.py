@@ -1,4 +1,4 @@
-"""What the commands of `optimize` share: how they are called, and how they ask."""
+"""Argument parsing and API error handling that all `optimize` commands share."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 _LIST: Final = "list"
 _OPTION_NAMES: Final = {"every_s": "--every", "by_key": "--by", "last_s": "--last", "numbers": "NUMBER"}
-"""Fields of a body that are not called as their option is."""
+"""The command-line names of the body fields whose option is named differently."""
 _RANGE_MESSAGES: Final = {
     r"expected `\w+` <= (\S+?)(\.0)?$": r"at most \1",
     r"expected `\w+` >= (\S+?)(\.0)?$": r"at least \1",
@@ -29,10 +29,10 @@ _RANGE_MESSAGES: Final = {
 
 
 class _OptimizeGroup(CommandGroup):
-    """Where no command is named it is `list`. Options may stand before the command, too."""
+    """A command group that defaults to `list`, and also accepts options before the command."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As click, with the command first."""
+        """Move the command name to the front, and then parse as usual."""
         positions = [
             at
             for at, word in enumerate(args)
@@ -67,7 +67,7 @@ class _OptimizeGroup(CommandGroup):
 @node_option
 @json_option
 def group(addresses: list[str], as_json: bool) -> None:
-    """Its options are those of each command, which gets them."""
+    """Optimize a workflow. These options are passed on to the subcommand."""
 
 
 def _parse_workflow_id(context: click.Context, parameter: click.Parameter, name: str) -> str:
@@ -86,7 +86,7 @@ NUMBER: Final = click.IntRange(1, 2**31 - 1)
 
 
 def call_optimizer(addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
-    """As `ask`; a refusal names options, not the fields of a body."""
+    """Run an API request, and reword its errors to name command-line options instead of body fields."""
     try:
         return call_node(addresses, request)
     except ApiError as error:
@@ -104,12 +104,12 @@ def call_optimizer(addresses: list[str], request: Callable[[Client], Coroutine[A
         elif error.code == "workflow_invalid":
             error.what_to_do = "`thaiyyal-node validate FILE` names the lines."
         elif error.code in ("conflict", "too_large"):
-            error.what_to_do = ""  # the detail says it
+            error.what_to_do = ""  # The detail already has the advice.
         raise
 
 
 def command_line(command: str, workflow: str, *more: object) -> str:
-    """A command to be pasted."""
+    """Return an `optimize` command that the user can paste into a shell."""
     is_short = command == _LIST and workflow not in group.commands
     words = [*([] if is_short else [command]), *(["--"] if workflow.startswith("-") else []), workflow]
     return " ".join(["thaiyyal-node optimize", shlex.join(words), *map(str, more)])

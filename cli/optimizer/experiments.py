@@ -1,4 +1,4 @@
-"""`optimize try` and `optimize auto`."""
+"""The commands `optimize try` and `optimize auto`."""
 
 from __future__ import annotations
 
@@ -53,10 +53,11 @@ def try_command(
     as_json: bool,
     **terms: Any,
 ) -> None:
-    """Release suggestions in steps; what does not keep its promise is turned back.
+    """Try suggestions in a canary release.
 
-    It says first how long that will take. Both versions are compared over the same hours; after 14 days without a
-    verdict it gives up. Two that touch the same step are tried one after the other.
+    The command first prints how long that will take. Both versions are compared over the same period. The release is
+    rolled back if it does not improve as predicted, or if there is no verdict after 14 days. Suggestions that change
+    the same step are tried one after the other.
     """
     if dry_run and follow:
         raise click.UsageError("a dry run begins nothing that could be followed")
@@ -104,7 +105,7 @@ def _plan_lines(plan: JsonObject) -> list[str]:
 
 
 async def _follow(client: Client, workflow: str, numbers: tuple[int, ...]) -> JsonObject:
-    """Until none of them is tried, or waits for it."""
+    """Print the progress until none of the suggestions is running or queued, and return the last response."""
     last_stage, last_wait = None, ""
     while True:
         found = await client.optimizing.suggestions(workflow)
@@ -146,10 +147,11 @@ def _print_end(found: JsonObject, numbers: tuple[int, ...], *, as_json: bool) ->
 @node_option
 @json_option
 def auto_command(workflow: str, switch: str | None, addresses: list[str], as_json: bool) -> None:
-    """Have what cannot change a result tried by itself; without on or off, say how it is.
+    """Turn automatic optimization on or off, or show its status.
 
-    That is retries, timeouts, hedging, sizes, placement and concurrency, but for steps whose failure is caught and
-    whatever could touch a write. It acts with your rights, and is refused for a workflow that is applied from a folder.
+    It tries suggestions that cannot change a result: retries, timeouts, hedging, sizes, placement and concurrency. It
+    skips steps whose failure is caught, and anything that could affect a write. It acts with your permissions, and is
+    not available for a workflow that is applied from a folder.
     """
     found = call_optimizer(
         addresses,

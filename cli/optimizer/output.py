@@ -1,4 +1,4 @@
-"""Suggestions, and what has come of them, for people."""
+"""Prints suggestions, experiments and their outcomes."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from thaiyyal.api.analytics.queries import JsonObject
 
 _HEADINGS: Final = ("#", "CHANGE", "PROMISES (90 %)", "EVIDENCE")
 _outcomes_shown_max: Final = 5
-"""--json has all."""
+"""The most outcomes that are printed. `--json` includes all of them."""
 
 
 def print_labeled(label: str, text: str, style: str = "") -> None:
-    """A sentence; on a narrow screen it goes on below its own beginning."""
+    """Print text after a label. On a narrow terminal, it wraps with a hanging indent."""
     width = max(out_console().width - len(label), 20) if sys.stdout.isatty() else sys.maxsize
     lines = textwrap.wrap(one_line(text), width, break_long_words=False, break_on_hyphens=False)
     for at, line in enumerate(lines):
@@ -27,13 +27,13 @@ def print_labeled(label: str, text: str, style: str = "") -> None:
 
 
 def numbers_text(numbers: Sequence[int]) -> str:
-    """`1, 2 and 4`."""
+    """Format numbers as a list, such as `1, 2 and 4`."""
     *first, last = map(str, numbers)
     return f"{', '.join(first)} and {last}" if first else last
 
 
 def print_suggestions(found: JsonObject) -> None:
-    """A table, with what each costs below its row; where that is too wide for the screen, a few lines for each."""
+    """Print a table with remarks under each row, or a block for each suggestion if the table is too wide."""
     suggestions = found["suggestions"]
     rows = [
         [
@@ -79,12 +79,12 @@ def _remarks(suggestion: JsonObject, found: JsonObject) -> Iterator[tuple[str, s
 
 
 def track_record_text(kind: JsonObject) -> str:
-    """How often its promises were kept."""
+    """Describe how often a rule's predictions were met."""
     return f"{kind['kept']} of {count_text(kind['tried'], 'promise')} about {kind['kind']} kept"
 
 
 def auto_text(auto: JsonObject) -> str:
-    """On or off, and why."""
+    """Describe whether auto mode is on, and why it is off or waiting."""
     if not auto["on"]:
         return f"auto has gone off: {auto['ended']}" if auto["ended"] else "auto is off"
     waits = f", and waits: {auto['hindered']}" if auto["hindered"] else ""
@@ -92,7 +92,7 @@ def auto_text(auto: JsonObject) -> str:
 
 
 def print_experiment(experiment: JsonObject) -> None:
-    """What is under way."""
+    """Print the status of the running experiment."""
     head = f"trying {numbers_text(experiment['numbers'])}"
     if experiment["to_version"]:
         head += f" as version {experiment['to_version']}, on {experiment['share']:g} % of the starts"
@@ -103,7 +103,7 @@ def print_experiment(experiment: JsonObject) -> None:
 
 
 def print_outcomes(outcomes: Sequence[JsonObject]) -> None:
-    """The newest."""
+    """Print the most recent outcomes."""
     print_line("earlier", "bold")
     for each in outcomes[:_outcomes_shown_max]:
         print_outcome(each, "  ")
@@ -112,7 +112,7 @@ def print_outcomes(outcomes: Sequence[JsonObject]) -> None:
 
 
 def print_outcome(outcome: JsonObject, margin: str = "") -> None:
-    """What it was, and how it has ended."""
+    """Print a suggestion's title and how it ended."""
     label = f"{margin}{outcome['number']}  "
     by = f" by {outcome['by']}" if outcome["by"] else ""
     how = f"{outcome['outcome'].replace('_', ' ')} {age_text(outcome['at'])}{by}"

@@ -1,4 +1,4 @@
-"""`optimize show --patch`: a suggestion as a change of the file that has the workflow, for `git apply`."""
+"""Implements `optimize show --patch`, which prints a suggestion as a file patch for `git apply`."""
 
 from __future__ import annotations
 
@@ -25,13 +25,16 @@ from node.language.versions.layout import as_json, format_json_like, parse_tree
 from node.language.versions.three_way_merge import merge_definitions
 
 _folders_max: Final = 2_000
-"""That are searched for the file."""
+"""The most folders that are searched for the workflow's file."""
 _CONTEXT: Final = 3
 _NOT_SEARCHED: Final = ("node_modules", "__pycache__")
 
 
 class SuggestionPatch(NamedTuple):
-    """`file` None: it is of what `workflows export` writes. `folder`: where `git apply` takes it."""
+    """A patch, and the `folder` in which to run `git apply`.
+
+    If `file` is None, the patch is for the file that `workflows export` writes.
+    """
 
     content: bytes
     file: Path | None
@@ -39,8 +42,10 @@ class SuggestionPatch(NamedTuple):
 
 
 def patch_for(workflow_id: str, before: Tree, after: Tree, file: str | None) -> SuggestionPatch:
-    """Of `file`, or of the one below this folder that is named after the workflow. Ends the command where the change
-    does not fit it."""
+    """Return a patch for `file`, or else for the file under the current folder that is named after the workflow.
+
+    The command exits if the change does not apply to that file.
+    """
     path = Path(file) if file is not None else _find_workflow_file(workflow_id)
     if path is None:
         name = file_names([workflow_id], ())[workflow_id]
@@ -55,7 +60,7 @@ def patch_for(workflow_id: str, before: Tree, after: Tree, file: str | None) -> 
 
 
 def print_patch(patch: SuggestionPatch, workflow_id: str) -> None:
-    """To a file or a pipe its very bytes; and how to go on."""
+    """Print the patch and how to apply it. A file or pipe receives its exact bytes."""
     if sys.stdout.isatty():
         for line in patch.content.decode(errors="replace").split("\n")[:-1]:
             click.secho(strip_control_chars(line), fg={"+": "green", "-": "red"}.get(line[:1]))
@@ -96,7 +101,7 @@ def _source_of(name: str, content: bytes) -> WorkflowSource:
 
 
 def _changed_text(name: str, source: WorkflowSource, before: Tree, after: Tree) -> str:
-    """The file may have gone on since it was registered: it keeps its own changes."""
+    """Return the file's text with the change merged in. Edits made since registration are preserved."""
     own = parse_tree(source.json)
     if not all(map(is_graph, (before, own, after))):
         raise InvalidDocumentFile(name, "a step has no id of its own, or an edge lacks an end", None)
@@ -126,7 +131,7 @@ def _changed_text(name: str, source: WorkflowSource, before: Tree, after: Tree) 
 
 
 def _encode_like(name: str, text: str, original: bytes) -> bytes:
-    """In the encoding of `model`; a line that stays keeps its own end."""
+    """Encode the text like `original`. Unchanged lines keep their line endings."""
     encoding, bom_length = encoding_of(original)
     try:
         old = original[bom_length:].decode(encoding)
@@ -154,7 +159,7 @@ def _encode_like(name: str, text: str, original: bytes) -> bytes:
 def _opcodes(
     old: list[str] | list[bytes], new: list[str] | list[bytes]
 ) -> list[tuple[str, int, int, int, int]]:
-    """What both begin and end with is not compared, which takes quadratic time at worst."""
+    """Return the diff opcodes. The common prefix and suffix are skipped, because diffing can take quadratic time."""
     same = min(len(old), len(new))
     head = next((at for at in range(same) if old[at] != new[at]), same)
     tail = next((at for at in range(same - head) if old[-1 - at] != new[-1 - at]), same - head)
@@ -167,8 +172,10 @@ def _opcodes(
 
 
 def _patch_location(path: Path) -> tuple[Path, bytes]:
-    """(where to apply it, its name in the patch). Git goes by names from the top of a repository, and silently leaves
-    out what is not below the folder in which it is called."""
+    """Return the folder in which to apply the patch, and the file's name in the patch.
+
+    Git resolves names from the repository root, and silently skips files outside the folder in which it runs.
+    """
     file, here = path.resolve(), Path.cwd().resolve()
     top = next((each for each in file.parents if (each / ".git").exists()), None)
     is_here = file.is_relative_to(here) and (top is None or here.is_relative_to(top))
@@ -177,7 +184,7 @@ def _patch_location(path: Path) -> tuple[Path, bytes]:
 
 
 def _unified_diff(name: bytes, old: bytes, new: bytes) -> Iterator[bytes]:
-    """Git knows of no end of a line but \\n."""
+    """Yield a unified diff. Lines are split only at LF, as in Git."""
     old_lines, new_lines = (re.findall(rb"[^\n]*\n|[^\n]+", each) for each in (old, new))
     a, b = _quoted(b"a/" + name), _quoted(b"b/" + name)
     yield b"diff --git %s %s\n--- %s\n+++ %s\n" % (a, b, a, b)
@@ -207,7 +214,7 @@ def _prefixed(sign: bytes, lines: list[bytes]) -> Iterator[bytes]:
 
 
 def _quoted(name: bytes) -> bytes:
-    """As Git writes a name that has more than plain characters."""
+    """Quote a file name as Git does if it has special characters."""
     if re.fullmatch(rb"[!#-\[\]-~]+", name):
         return name
     return b'"%s"' % re.sub(rb"[^ !#-\[\]-~]", lambda found: b"\\%03o" % found[0][0], name)

@@ -1,4 +1,4 @@
-"""`optimize list`, `show` and `no`."""
+"""The commands `optimize list`, `optimize show` and `optimize no`."""
 
 from __future__ import annotations
 
@@ -32,15 +32,15 @@ from thaiyyal.client import ApiError, Client
 @node_option
 @json_option
 def list_command(workflow: str, look: bool, addresses: list[str], as_json: bool) -> None:
-    """List the changes that the history speaks for; nothing is changed.
+    """List suggested improvements; nothing is changed.
 
-    The rules look at the executions of the live version in the last 14 days. A number stands for one change, and is
-    never given to another.
+    Suggestions are based on the executions of the live version in the last 14 days. Each number identifies one change,
+    and is never reused.
     """
 
     async def request(client: Client) -> JsonObject:
         found = await client.optimizing.suggestions(workflow)
-        is_empty = not found["suggestions"]  # only attempts on workers make a look stale
+        is_empty = not found["suggestions"]  # Only attempts on workers make an analysis stale.
         if found["missing"] or not (look or found["is_stale"] or is_empty):
             return found
         if sys.stderr.isatty():
@@ -120,10 +120,11 @@ def _explain_no_suggestions(found: JsonObject) -> None:
 def show_command(
     workflow: str, number: int, file: str | None, patch: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """Show a suggestion: the diff, the query with its rows, what it assumes and what it costs.
+    """Show a suggestion's diff, evidence, assumptions and costs.
 
-    With --patch, FILE is the workflow's JSON or YAML file, which keeps its layout and its comments. Without FILE it is
-    the one below this folder that is named after the workflow, or else the one that `workflows export` would write.
+    With --patch, FILE is the workflow's JSON or YAML file. The patch preserves its layout and comments. The default is
+    the file under the current folder that is named after the workflow, or else the file that `workflows export` would
+    write.
 
     \b
       thaiyyal-node optimize show order 3 --patch order.yaml | git apply
@@ -187,7 +188,7 @@ def _print_evidence(evidence: JsonObject) -> None:
 
 
 def _quote_for_shell(sql: str) -> str:
-    """Between double quotes its own quotes stay legible."""
+    """Quote SQL for a shell. Double quotes are used if they are safe, so that its single quotes stay readable."""
     return shlex.quote(sql) if re.search(r'["$`\\!]', sql) else f'"{sql}"'
 
 
@@ -199,7 +200,7 @@ def _quote_for_shell(sql: str) -> str:
 @node_option
 @json_option
 def no_command(workflow: str, number: int, reason: str, addresses: list[str], as_json: bool) -> None:
-    """Decline a suggestion; it comes back only when its evidence has doubled."""
+    """Decline a suggestion until its evidence has doubled."""
     found = call_optimizer(
         addresses, lambda client: client.optimizing.decline(workflow, number, reason=reason)
     )

@@ -1,4 +1,4 @@
-"""`optimize what-if`."""
+"""The command `optimize what-if`."""
 
 from __future__ import annotations
 
@@ -70,10 +70,11 @@ def _parse_rate(context: click.Context, parameter: click.Parameter, text: str | 
 def what_if_command(
     workflow: str, file: str | None, addresses: list[str], as_json: bool, **change: Any
 ) -> None:
-    """Run the last executions again on paper, with other workers, another load or another definition.
+    """Simulate different workers, load or a changed definition.
 
-    NUMBER is that of a suggestion. No step is run. It first replays what really happened: if that misses the recorded
-    p95 by more than 15 %, or the load is beyond what was ever seen, it says so and promises nothing.
+    The simulation replays recent executions, and runs no steps. NUMBER is a suggestion to apply. The recorded history
+    is first replayed unchanged. If that misses the recorded p95 by more than 15%, or the new load is higher than any
+    observed, the command says so and makes no prediction.
     """
     if file is not None and change["suggestion"] is not None:
         raise click.UsageError("give a suggestion's number or --patch, not both")

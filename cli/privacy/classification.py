@@ -1,4 +1,4 @@
-"""`data mark` and `data reseal`: marks that are kept beside a workflow, and executions from before the marks."""
+"""The `data mark` and `data reseal` commands, which classify a workflow's data and re-encrypt older executions."""
 
 from __future__ import annotations
 
@@ -70,9 +70,9 @@ def mark_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Mark a workflow's data without changing its file.
+    """Classify a workflow's data without changing its definition.
 
-    The marks take the place of those kept before. Without options they are shown.
+    The options replace the previously stored classification. Without options, the command shows it.
     """
     is_given = bool(subjects or inputs or steps)
     if remove and is_given:
@@ -117,10 +117,12 @@ def _print_classification(classification: Classification) -> None:
 @node_option
 @json_option
 def reseal_command(workflow: str, dry_run: bool, addresses: list[str], as_json: bool) -> None:
-    """Seal the ended executions of a workflow that lack today's marks, and scrub the disks.
+    """Apply a workflow's current classification to its ended executions.
 
-    Their log lines are deleted, and classes that have had their time are erased. It may be interrupted and repeated.
-    Exit status 1 when one cannot be sealed, 7 when some have not ended or a voter is away.
+    The command re-encrypts the executions that lack the classification, and then scrubs the disks. Their log lines are
+    deleted, and data that is past its retention period is erased. It is safe to interrupt the command and run it again.
+
+    The exit status is 1 if an execution cannot be re-encrypted, and 7 if some have not ended or a voter is unreachable.
     """
 
     def on_page(so_far: ReencryptionResult) -> None:
@@ -131,9 +133,8 @@ def reseal_command(workflow: str, dry_run: bool, addresses: list[str], as_json: 
     )
     for line in [] if as_json else _reencryption_lines(done, "to seal" if dry_run else "sealed"):
         out_console().print(one_line(line))
-    scrub = (
-        None if dry_run else call_node(addresses, run_scrub)
-    )  # also after a run that was interrupted before it
+    # Always scrub, because an earlier run may have been interrupted before its scrub.
+    scrub = None if dry_run else call_node(addresses, run_scrub)
     if as_json:
         print_json({**asdict(done), "scrub": scrub and asdict(scrub)})
     elif scrub is None:

@@ -1,4 +1,4 @@
-"""`data erase`, `data erasures` and `data scrub`."""
+"""The `data erase`, `data erasures` and `data scrub` commands."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from thaiyyal.client import Client
 T = TypeVar("T", Erasure, Scrub)
 
 _MANUAL_WAIT_KINDS: Final = frozenset({"holds", "shared", "disk", "away"})
-"""Waits that end only when somebody acts."""
+"""The kinds of wait that end only when a person acts."""
 
 
 @click.command("erase")
@@ -57,10 +57,11 @@ def erase_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Erase all marked data of a person, for good.
+    """Permanently erase all classified data about a person.
 
-    What has ended and is not held opens for nobody within seconds, and is off the voters' disks within a day. On a
-    terminal it says first what will go, and asks. With --now the exit status is 7 when it has to wait for somebody.
+    Data of ended executions that is not under legal hold becomes unreadable within seconds, and is removed from the
+    voters' disks within a day. On a terminal, the command shows what will be erased and asks for confirmation. With
+    --now, the exit status is 7 if the erasure is waiting for someone to act.
     """
     if dry_run:
         preview = call_node(addresses, lambda client: client.erasure.preview(subject))
@@ -111,7 +112,7 @@ erasures_command: Final = CommandGroup(
 def list_command(
     only_open: bool, limit: int, cursor: str | None, addresses: list[str], as_json: bool
 ) -> None:
-    """The newest first, each with what it waits for."""
+    """List erasures, newest first, and what each is waiting for."""
     found, next_cursor = call_node(
         addresses, lambda client: client.erasure.list(only_open=only_open, limit=limit, cursor=cursor)
     )
@@ -141,7 +142,7 @@ def list_command(
 @node_option
 @json_option
 def show_command(erasure_id: str, addresses: list[str], as_json: bool) -> None:
-    """What one has erased, and what it waits for."""
+    """Show what an erasure has erased and what it is waiting for."""
     _show(call_node(addresses, lambda client: client.erasure.get(erasure_id)), as_json=as_json)
 
 
@@ -151,7 +152,7 @@ def show_command(erasure_id: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def withdraw_command(erasure_id: str, addresses: list[str], as_json: bool) -> None:
-    """Take back one that has erased nothing yet."""
+    """Withdraw an erasure that has not erased anything yet."""
     erasure = call_node(addresses, lambda client: client.erasure.withdraw(erasure_id))
     report_result(f"{erasure.id} is withdrawn", asdict(erasure), as_json=as_json)
 
@@ -160,7 +161,7 @@ def withdraw_command(erasure_id: str, addresses: list[str], as_json: bool) -> No
 @click.argument("erasure_id", metavar="ID")
 @node_option
 def receipt_command(erasure_id: str, addresses: list[str]) -> None:
-    """Print the signed receipt of one that is done, as JSON."""
+    """Print the signed receipt of a completed erasure as JSON."""
     erasure = call_node(addresses, lambda client: client.erasure.get(erasure_id))
     if erasure.receipt is None:
         text = "; it ".join([f"{erasure.id} has no receipt: it is {erasure.status}", *_waits(erasure)])
@@ -172,9 +173,9 @@ def receipt_command(erasure_id: str, addresses: list[str]) -> None:
 @click.argument("file", metavar="FILE")
 @ca_option
 def verify_command(file: str, authorities: tuple[Path, ...]) -> None:
-    """Check a receipt without a node: has this cluster signed it, as it is?
+    """Verify an erasure receipt offline.
 
-    Exit status 1 when not.
+    The exit status is 1 if the cluster did not sign the receipt, or if it has been changed.
     """
     from node.features.privacy.erasure.receipts import verify_receipt
     from node.identity.chain_signatures import SignedHeadInvalid
@@ -197,9 +198,10 @@ def verify_command(file: str, authorities: tuple[Path, ...]) -> None:
 @node_option
 @json_option
 def scrub_command(addresses: list[str], as_json: bool) -> None:
-    """Take what is erased, expired or sealed anew off the voters' disks, without waiting for the daily scrub.
+    """Scrub the voters' disks now, without waiting for the daily scrub.
 
-    Exit status 7 when a voter is away or its disk is too full: it scrubs as soon as it can.
+    A scrub removes old copies of data that was erased, has expired or was re-encrypted. The exit status is 7 if a voter
+    is unreachable or its disk is too full. That voter scrubs as soon as it can.
     """
     last = call_node(addresses, run_scrub)
     report_result(scrub_text(last), asdict(last), as_json=as_json)
@@ -211,7 +213,7 @@ COMMANDS: Final = [class_command, hold_command, erase_command, erasures_command,
 
 
 async def run_scrub(client: Client) -> Scrub:
-    """Begin a scrub, and wait until it is done or needs somebody."""
+    """Start a scrub, and wait until it is done or needs manual action."""
     await client.erasure.scrub()
     return await _poll_until(
         "it", client.erasure.last_scrub, lambda last: not last.waits_for or _needs_manual_action(last)
@@ -219,7 +221,7 @@ async def run_scrub(client: Client) -> Scrub:
 
 
 def scrub_text(last: Scrub) -> str:
-    """How far it is."""
+    """Describe the progress of a scrub."""
     return "; ".join(_waits(last)) or "all voters have scrubbed their disks"
 
 

@@ -1,4 +1,4 @@
-"""`data class` and `data hold`: how long marked data is kept."""
+"""The `data class` and `data hold` commands, which control how long classified data is retained."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ hold_command: Final = CommandGroup(
 @node_option
 @json_option
 def list_classes(addresses: list[str], as_json: bool) -> None:
-    """The classes of the tenant, and which of them you may see."""
+    """List the tenant's data classes, and which of them you may read."""
     classes = call_node(addresses, lambda client: client.erasure.classes())
     if as_json:
         print_json({"items": list(map(asdict, classes))})
@@ -62,9 +62,10 @@ def put_class(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Make the class NAME, or change it; what is not given stays as it is.
+    """Create or update the data class NAME.
 
-    Where a shorter time erases something at once, it says how much and asks first.
+    Omitted options keep their values. If a shorter retention period would erase data immediately, the command shows how
+    much and asks for confirmation.
     """
     given_s = None if keep in (None, _AS_HISTORY) else DurationParam(36_500).convert(keep, None, None)
     known = {each.name: each for each in call_node(addresses, lambda client: client.erasure.classes())}
@@ -102,7 +103,10 @@ def put_class(
 @change_request_options
 @node_option
 def delete_class(name: str, addresses: list[str]) -> None:
-    """Delete a class that no registered workflow uses; its values stay masked, for as long as the history."""
+    """Delete a data class that no registered workflow uses.
+
+    Its values stay masked, and are retained as long as the execution history.
+    """
     call_node(addresses, lambda client: client.erasure.delete_class(name))
     note(f"the class {name} is deleted")
 
@@ -113,7 +117,10 @@ def delete_class(name: str, addresses: list[str]) -> None:
 @node_option
 @json_option
 def list_holds(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
-    """The holds of the tenant. Those of one person: `data erase SUBJECT --dry-run`."""
+    """List the tenant's legal holds.
+
+    To see the holds for one person, run `data erase SUBJECT --dry-run`.
+    """
     holds, next_cursor = call_node(addresses, lambda client: client.erasure.holds(limit=limit, cursor=cursor))
     if as_json:
         print_json({"items": list(map(asdict, holds)), "cursor": next_cursor})
@@ -141,7 +148,7 @@ def list_holds(limit: int, cursor: str | None, addresses: list[str], as_json: bo
 @node_option
 @json_option
 def put_hold(name: str, why: str, addresses: list[str], as_json: bool, **what: str | None) -> None:
-    """Make the hold NAME, for a person, a workflow or an execution."""
+    """Place the legal hold NAME on a person, workflow or execution."""
     if sum(each is not None for each in what.values()) != 1:
         raise click.UsageError("give one of --subject, --workflow and --execution")
     hold = call_node(addresses, lambda client: client.erasure.hold(name, why=why, **what))
@@ -154,13 +161,16 @@ def put_hold(name: str, why: str, addresses: list[str], as_json: bool, **what: s
 @change_request_options
 @node_option
 def release_hold(name: str, addresses: list[str]) -> None:
-    """End a hold: what only it has kept goes for good."""
+    """Release a legal hold.
+
+    Data that was retained only because of this hold is permanently erased.
+    """
     call_node(addresses, lambda client: client.erasure.release(name))
     note(f"the hold {name} is released")
 
 
 def format_counts(*counts: tuple[int, str]) -> str:
-    """`2 executions, 1 kept value`, or `nothing`."""
+    """Format the nonzero (count, noun) pairs, such as `2 executions, 1 loop item`, or return `nothing`."""
     return ", ".join(f"{count:,} {what}{'s' * (count > 1)}" for count, what in counts if count) or "nothing"
 
 

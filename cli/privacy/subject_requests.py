@@ -1,4 +1,4 @@
-"""`data find`, `export`, `reads` and `check`."""
+"""Commands for data subject requests: `data find`, `data export`, `data reads` and `data check`."""
 
 from __future__ import annotations
 
@@ -49,9 +49,9 @@ def find_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Say where a person's data is.
+    """Show where a person's data is stored.
 
-    SUBJECT is a mail address, a number, or whatever else the `subject` of a workflow gives.
+    SUBJECT is the value of a workflow's `subject` expression, such as an email address or a customer number.
     """
     found = dict(call_node(addresses, lambda client: client.people.find(subject, limit=limit, cursor=cursor)))
     if not as_json:
@@ -95,7 +95,10 @@ def export_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Write a person's data to a ZIP: index.html to read, data.json for programs."""
+    """Export a person's data to a ZIP file.
+
+    The file contains index.html for people and data.json for programs.
+    """
     if (subject is None) == (login is None):
         raise click.UsageError("choose one: SUBJECT or --as-user LOGIN")
     if login is not None and (shared or workflow is not None):
@@ -146,7 +149,7 @@ def export_command(
 @node_option
 @json_option
 def reads_command(subject: str, addresses: list[str], as_json: bool) -> None:
-    """List who has seen a person's data, when and why; newest first."""
+    """List who has read a person's data, when and why, newest first."""
     found = call_node(addresses, lambda client: client.people.reads(subject))
     if as_json:
         print_json(found)
@@ -185,10 +188,10 @@ def reads_command(subject: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def check_command(workflow: str | None, sample: int, addresses: list[str], as_json: bool) -> None:
-    """Look in recent values for personal data that is not marked.
+    """Scan recent values for personal data that is not classified.
 
-    Mail addresses are known by their form; accounts, cards and national numbers by their check digits. The exit status
-    is 1 when something is found.
+    Email addresses are recognized by their format. Bank accounts, card numbers and national ids are recognized by their
+    check digits. The exit status is 1 if anything is found.
     """
     found = call_node(addresses, lambda client: client.people.check(workflow, sample=sample))
     if as_json:

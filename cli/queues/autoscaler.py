@@ -1,8 +1,8 @@
-"""`autoscale`: as many workers as the load wants, by a command of the operator's or as processes on this machine.
+"""Scales a fleet of workers to match the load, through an operator's command or as local processes.
 
-Once a second: how much work is there (`GET /v1/autoscale`), how many workers should there be, and what has to be done
-for it (node/worker/scaling.py). Who is one too many is drained first, and ends when nothing runs there any more; when
-the load comes back before that, it is taken back. While no node answers, nothing changes.
+Once a second, the autoscaler reads the load (`GET /v1/autoscale`), computes the desired number of workers
+(node/worker/autoscaling/scaler.py), and acts on the difference. A surplus worker is drained first and stopped once it
+is idle. If the load returns before then, the drain is cancelled. Nothing changes while no node responds.
 """
 
 from __future__ import annotations
@@ -24,44 +24,46 @@ POLL_INTERVAL_S: Final = 1.0
 
 
 class Fleet(Protocol):
-    """The workers that are scaled, and how they come and go."""
+    """A group of workers that the autoscaler can add to and remove from."""
 
     @property
     def count(self) -> int:
-        """Workers that there are, or that were asked for; also those that are drained to be ended."""
+        """The number of workers that exist or were requested, including those that are draining."""
         ...
 
     def own_members(self, members: Sequence[Member]) -> list[Member]:
-        """Which of the members these are, as far as they have joined."""
+        """Return the cluster members that belong to this fleet."""
         ...
 
     def reap_exited(self, client: Client) -> None:
-        """Forget those that have ended by themselves."""
+        """Stop tracking workers that have exited on their own."""
         ...
 
     async def add(self, client: Client, members: Sequence[Member], count: int) -> None:
-        """Have so many more."""
+        """Add `count` workers."""
         ...
 
     async def end(self, client: Client, drained: Sequence[Member], staying: int = 0) -> bool:
-        """These have nothing to do any more: end them, and keep at least so many `staying`, also if not as many were
-        asked for. False: not now, ask again."""
+        """Stop the `drained` workers, but keep at least `staying` workers, even if fewer were requested.
+
+        Return False if that is not possible now and the caller should retry.
+        """
         ...
 
     async def withdraw(self, client: Client, members: Sequence[Member], count: int) -> None:
-        """So many of those that have not joined are not wanted any more."""
+        """Cancel `count` requested workers that have not joined yet."""
         ...
 
     async def close(self, client: Client) -> None:
-        """`autoscale` ends."""
+        """Clean up when `autoscale` exits."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class ScalingActions:
-    """What to do for another number of workers."""
+    """The actions that bring a fleet to a new size."""
 
-    undrain: tuple[str, ...] = ()  # leaving, and wanted again
+    undrain: tuple[str, ...] = ()  # Draining workers that are needed again.
     add: int = 0
     drain: tuple[str, ...] = ()
 
@@ -69,8 +71,11 @@ class ScalingActions:
 def plan_scaling(
     wanted: int, count: int, mine: Sequence[Member], leaving: Collection[str], holding: Collection[str] = ()
 ) -> ScalingActions:
-    """From `count` workers, of which some are leaving, to `wanted`. Who does least goes first, of equals the youngest,
-    and last who is `holding` steps with `resources`; who is leaving and still does something comes back first."""
+    """Plan how to get from `count` workers, some of which are `leaving`, to `wanted`.
+
+    The least busy worker is drained first, and the newest one wins a tie. Workers in `holding` run steps that declare
+    `resources`, and are drained last. When scaling up, the busiest leaving workers are restored first.
+    """
     more = wanted - (count - len(leaving))
     if more > 0:
         back = sorted(
@@ -86,21 +91,21 @@ def plan_scaling(
 
 
 class FleetController:
-    """Does with a fleet what `moves` says. Owner of who is leaving. Its calls raise ClientError."""
+    """Applies `ScalingActions` to a fleet and tracks which workers are leaving. Methods raise `ClientError`."""
 
     def __init__(self, fleet: Fleet) -> None:
         self._fleet = fleet
         self.leaving: set[str] = set()
 
     def own_members(self, client: Client, members: Sequence[Member]) -> list[Member]:
-        """Those of the fleet; whoever has gone by itself is forgotten."""
+        """Return the fleet's members, and stop tracking workers that have exited on their own."""
         self._fleet.reap_exited(client)
         mine = self._fleet.own_members(members)
         self.leaving.intersection_update([worker.id for worker in mine])
         return mine
 
     async def apply(self, client: Client, members: Sequence[Member], actions: ScalingActions) -> None:
-        """Take back, drain, add."""
+        """Undrain, drain and add workers, in that order."""
         for worker in actions.undrain:
             await client.cluster.drain(worker, on=False)
             self.leaving.discard(worker)
@@ -118,8 +123,10 @@ class FleetController:
     async def end_drained(
         self, client: Client, mine: Sequence[Member], *, keeps_others: bool = False
     ) -> list[str]:
-        """End those that are leaving and have nothing left. The answer: who these are. `keeps_others`: all of `mine`
-        count, also those that nobody has asked for."""
+        """Stop the leaving workers that are idle or down, and return their ids.
+
+        With `keeps_others`, all other workers in `mine` remain, including those that were never requested.
+        """
         done = [
             worker
             for worker in mine
@@ -132,18 +139,18 @@ class FleetController:
 
 
 class Autoscaler:
-    """Brings a fleet to the number that its scaler decides on."""
+    """Keeps a fleet at the size that its `Scaler` chooses."""
 
     def __init__(self, fleet: Fleet, bounds: ScalingLimits, queue: str | None, slots: int | None) -> None:
         self._fleet = fleet
         self._scaler = Scaler(bounds, fleet.count)
         self._queue = queue
-        self._slots = slots  # of each worker; None: as many as they have
+        self._slots = slots  # Per worker. None uses the workers' average.
         self._controller = FleetController(fleet)
-        self._last_problem = ""  # as it was told last
+        self._last_problem = ""
 
     async def poll(self, client: Client, now: float) -> None:
-        """One round. Raises nothing that a cluster in trouble may say."""
+        """Run one scaling round. Errors from the cluster are reported, not raised."""
         try:
             demand, members = await asyncio.gather(client.autoscale(self._queue), client.cluster.members())
         except ClientError as error:
@@ -171,7 +178,7 @@ class Autoscaler:
         self._last_problem = text
 
     def _capacity(self, load: Mapping[str, Any], mine: Sequence[Member]) -> ScalingCapacity:
-        """What the workers can do, beside those that nobody scales here."""
+        """Return the slots per worker, and the slots of nodes outside this fleet."""
         working = [
             worker for worker in mine if worker.status == "up" and not worker.draining and not worker.paused
         ]
@@ -181,5 +188,5 @@ class Autoscaler:
 
 
 def log_action(text: str) -> None:
-    """A line with its time, on standard output: what `autoscale` does is its result."""
+    """Print a timestamped line on standard output, because these actions are the output of `autoscale`."""
     click.echo(with_node(f"{time.strftime('%H:%M:%S')} {text}"))

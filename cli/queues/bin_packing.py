@@ -1,8 +1,8 @@
-"""How many nodes of each kind some work takes: it is laid out on paper, the cheapest first. Pure.
+"""Estimates how many nodes each pool needs by simulating the placement of work. It does no I/O.
 
-Work goes first where nothing more is paid for it: to nodes that nobody scales here, then to those that are counted
-already. Then one more is counted, of the first kind that can take it and has one left. What few kinds can take, and
-what is big, is laid out before the rest.
+Work goes first where it costs nothing extra: to nodes outside the pools, and then to nodes that are already counted.
+After that, a node is added from the cheapest pool that can run the work and is below its maximum. Work that few pools
+can run, and large work, is placed first.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from typing import Final
 from node.language.policies.resources import MEMORY, PREEMPTIBLE
 
 Amounts = Mapping[str, int]
-"""As `amounts_of` gives them."""
+"""Resource amounts by name, as `amounts_of` returns them."""
 
-_EPSILON: Final = 1e-6  # of a runner
+_EPSILON: Final = 1e-6  # A negligible fraction of a runner.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkDemand:
-    """Attempts that ask the same of a node: a line of `GET /v1/autoscale/work`."""
+    """Attempts with the same node requirements. The fields match an entry of `GET /v1/autoscale/work`."""
 
     queue: str = "default"
     labels: Mapping[str, str] = field(default_factory=dict)
@@ -31,13 +31,13 @@ class WorkDemand:
     needs_walls: bool = False
     running: int = 0
     waiting: int = 0
-    load: float = 0.0  # runners; with a size: how many of those that wait should run at once
-    region: str = ""  # that they require
+    load: float = 0.0  # In runners. With a `size`, the waiting attempts that should run concurrently.
+    region: str = ""  # The required region, if any.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeProfile:
-    """What a node is like. What is not known (None) is hoped for: the first node that comes will tell."""
+    """The capabilities of a node. An unknown one (None) is assumed sufficient until the first node joins."""
 
     labels: Mapping[str, str]
     has_all_labels: bool = True
@@ -48,7 +48,7 @@ class NodeProfile:
     region: str | None = None
 
     def can_run(self, need: WorkDemand) -> bool:
-        """If it has nothing else."""
+        """Return whether an idle node with this profile could run the work."""
         labels = self.labels if self.has_all_labels else {**need.labels, **self.labels}
         return (
             (self.queues is None or need.queue in self.queues)
@@ -62,7 +62,7 @@ class NodeProfile:
 
 @dataclass(frozen=True, slots=True)
 class PoolNode:
-    """One that gets tasks. `held`: what steps with `resources` have reserved there."""
+    """A node that accepts tasks, with the amounts that steps with `resources` have reserved on it."""
 
     shape: NodeProfile
     reserved: Amounts = field(default_factory=dict)
@@ -70,7 +70,7 @@ class PoolNode:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PoolSupply:
-    """Nodes of one kind: those that are there, and as many more of `shape` as make `most`."""
+    """The existing nodes of a pool, and the profile of those that can be added, up to `most` in total."""
 
     name: str
     shape: NodeProfile
@@ -82,19 +82,22 @@ class PoolSupply:
 def nodes_needed_in_place(
     needs: Iterable[WorkDemand], others: Sequence[PoolNode], supplies: Sequence[PoolSupply], busy: float
 ) -> dict[str, int]:
-    """Nodes by kind, when steps with `resources` stay where they run, and runners are at most so `busy`."""
+    """Return the node count for each pool if running steps with `resources` stay on their nodes.
+
+    `busy` is the highest allowed utilization of runners.
+    """
     return _Packer(others, supplies, busy, moves_running=False).pack(needs)
 
 
 def nodes_needed_repacked(
     needs: Iterable[WorkDemand], others: Sequence[PoolNode], supplies: Sequence[PoolSupply], busy: float
 ) -> dict[str, int]:
-    """The same when they are packed anew, as those will be that follow them."""
+    """Return the node count for each pool if running steps are repacked, as their successors will be."""
     return _Packer(others, supplies, busy, moves_running=True).pack(needs)
 
 
 class _SimulatedNode:
-    """A node on paper."""
+    """The remaining capacity of one node during the simulation."""
 
     def __init__(self, shape: NodeProfile, reserved: Amounts, busy: float) -> None:
         self.shape = shape
@@ -104,7 +107,7 @@ class _SimulatedNode:
         )
 
     def allocate(self, need: WorkDemand, amount: float) -> float:
-        """As much of it as there is room for; the answer is the rest."""
+        """Allocate as much of `amount` as fits, and return the remainder."""
         if not self.shape.can_run(need):
             return amount
         if need.size is None:
@@ -149,7 +152,7 @@ class _Packer:
         return sum(each.shape.can_run(need) for each in self._supplies), -(need.size or {}).get(MEMORY, 0)
 
     def _has_more(self, supply: PoolSupply, need: WorkDemand) -> bool:
-        """One of those that are there may be unlike the next to come."""
+        """Return whether the pool has another node for the work. Existing nodes may differ from new ones."""
         counted, nodes = self._counted[supply.name], self._nodes[supply.name]
         may_come = len(nodes) < supply.most and supply.shape.can_run(need)
         return counted < supply.most and (

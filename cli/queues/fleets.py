@@ -1,4 +1,4 @@
-"""Whom `autoscale` scales: workers that a command brings about, or processes of this machine."""
+"""The fleets that `autoscale` can scale: workers managed by an external command, and local processes."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from thaiyyal.api.cluster import Member
 from thaiyyal.client import Client, ClientError
 
 RETRY_DELAY_S: Final = 5.0
-"""After a command that failed, or a worker that ended by itself; doubles up to AGAIN_S_MAX."""
+"""The delay after a failed command or an unexpected worker exit. It doubles up to `RETRY_DELAY_S_MAX`."""
 RETRY_DELAY_S_MAX: Final = 60.0
 STOP_TIMEOUT_S: Final = 25.0
-"""A node stops within 20 s; what has not ended then is killed, which loses nothing either."""
+"""A node stops within 20 s. After this timeout it is killed, which loses no data."""
 
 
 class _Backoff:
-    """After a failure; longer after each one that follows."""
+    """An exponential backoff after consecutive failures."""
 
     def __init__(self) -> None:
         self._next_s = RETRY_DELAY_S
@@ -48,8 +48,10 @@ class _Backoff:
 
 
 class CommandFleet:
-    """Workers that somebody else starts and ends: every node without a vote that takes the queue; with
-    `pool` those of that kind, with `region` those that stand there."""
+    """A fleet whose workers are started and stopped by the operator's command.
+
+    It consists of all worker-role nodes that serve the queue, optionally restricted to a `pool` and a `region`.
+    """
 
     def __init__(
         self,
@@ -71,11 +73,11 @@ class CommandFleet:
 
     @property
     def count(self) -> int:
-        """See Fleet: what the command was told last."""
+        """The number of workers last requested from the command."""
         return self._requested
 
     def own_members(self, members: Sequence[Member]) -> list[Member]:
-        """See Fleet."""
+        """Return the workers that match the queue, pool and region and are not down."""
         return [
             member
             for member in members
@@ -87,15 +89,15 @@ class CommandFleet:
         ]
 
     async def add(self, client: Client, members: Sequence[Member], count: int) -> None:
-        """See Fleet."""
+        """Run the command to request `count` more workers."""
         await self._run_command(self._requested + count, ())
 
     async def end(self, client: Client, drained: Sequence[Member], staying: int = 0) -> bool:
-        """See Fleet."""
+        """Run the command to remove the drained workers, and return whether it succeeded."""
         return await self._run_command(max(self._requested - len(drained), staying), drained)
 
     async def withdraw(self, client: Client, members: Sequence[Member], count: int) -> None:
-        """See Fleet."""
+        """Run the command to request `count` fewer workers."""
         await self._run_command(self._requested - count, ())
 
     async def _run_command(self, workers: int, drained: Sequence[Member]) -> bool:
@@ -123,21 +125,21 @@ class CommandFleet:
         return True
 
     def reap_exited(self, client: Client) -> None:
-        """See Fleet: whoever starts them sees to that."""
+        """Do nothing, because the external system handles worker exits."""
 
     async def close(self, client: Client) -> None:
-        """See Fleet: they go on."""
+        """Do nothing, so the workers keep running."""
 
 
 @dataclass(slots=True, eq=False)
 class _LocalWorker:
-    """One worker of this machine."""
+    """A worker process on this machine."""
 
     name: str
     directory: Path
     process: asyncio.subprocess.Process
     started_at: float
-    id: str = ""  # once it has one
+    id: str = ""  # Empty until the node has written its id.
     is_up: bool = False
 
     @property
@@ -146,7 +148,7 @@ class _LocalWorker:
 
 
 class LocalFleet:
-    """Processes of this machine, each a node with a directory of its own, which goes with it."""
+    """A fleet of local node processes. Each has its own data directory, which is deleted when it stops."""
 
     def __init__(
         self, data_dir: Path | None, slots: int, options: Sequence[str], *, name: str = "worker"
@@ -163,11 +165,11 @@ class LocalFleet:
 
     @property
     def count(self) -> int:
-        """See Fleet."""
+        """The number of worker processes, excluding those that are being stopped."""
         return len(self._workers)
 
     def own_members(self, members: Sequence[Member]) -> list[Member]:
-        """See Fleet."""
+        """Return the members that this fleet started, and report those that have just come up."""
         by_id = {member.id: member for member in members}
         found = []
         for worker in self._workers:
@@ -187,7 +189,7 @@ class LocalFleet:
         return found
 
     async def add(self, client: Client, members: Sequence[Member], count: int) -> None:
-        """See Fleet."""
+        """Start `count` workers, unless the fleet is backing off after a failure."""
         if not self._backoff.is_over:
             return
         voters = [member.address for member in members if member.role == "voter" and member.status == "up"]
@@ -201,7 +203,7 @@ class LocalFleet:
         directory = self._directory / name
         directory.mkdir()
         is_local = all(is_loopback(parse_address(address)[0]) for address in join)
-        # Everywhere: mutual TLS guards it, and other hosts have to reach it.
+        # To join other hosts, listen on all interfaces. Mutual TLS protects the port.
         cluster = format_address(loopback_towards(join) if is_local else "::", 0)
         command = [
             *START_NODE,
@@ -222,14 +224,14 @@ class LocalFleet:
         self._workers.append(_LocalWorker(name, directory, process, time.monotonic()))
 
     async def end(self, client: Client, drained: Sequence[Member], staying: int = 0) -> bool:
-        """See Fleet. Stopping takes some time, for which nobody waits here."""
+        """Stop the drained workers in the background."""
         ids = {member.id for member in drained}
         to_stop = [worker for worker in self._workers if worker.id in ids]
         self._stop_in_background(client, to_stop)
         return True
 
     async def withdraw(self, client: Client, members: Sequence[Member], count: int) -> None:
-        """See Fleet. The youngest first."""
+        """Stop `count` workers that have not joined yet, newest first."""
         joined = {member.id for member in members}
         self._stop_in_background(
             client, [worker for worker in reversed(self._workers) if worker.id not in joined][:count]
@@ -254,7 +256,7 @@ class LocalFleet:
             await process.wait()
         if worker.id:
             try:
-                await client.cluster.remove(worker.id, force=True)  # it certainly does not run any more
+                await client.cluster.remove(worker.id, force=True)  # The process has exited.
             except ClientError as error:
                 log_action(f"{worker.name} is still a member; thaiyyal-node remove {worker.id}: {error}")
         shutil.rmtree(worker.directory, ignore_errors=True)
@@ -262,14 +264,14 @@ class LocalFleet:
         log_action(f"{worker.name} has ended")
 
     def reap_exited(self, client: Client) -> None:
-        """Workers that have ended by themselves: say why, and let others take their place, later each time."""
+        """Report and remove workers that exited unexpectedly. Their replacements start after a backoff."""
         for worker in [worker for worker in self._workers if worker.process.returncode is not None]:
             log_action(f"{worker.name} ended by itself; the end of its log:\n{log_tail(worker.log)}")
             self._backoff.failed()
             self._stop_in_background(client, [worker])
 
     async def close(self, client: Client) -> None:
-        """See Fleet: they end with it."""
+        """Stop all workers and wait for them to exit."""
         self._stop_in_background(client, list(self._workers))
         if self._ending:
             await asyncio.wait(self._ending)

@@ -1,4 +1,4 @@
-"""What `autoscale` is told of its pools: `--pool spot=0-20 --pool-labels spot:preemptible=true`."""
+"""Parses the pool options of `autoscale`, such as `--pool spot=0-20 --pool-labels spot:preemptible=true`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _POOL: Final = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]{0,62})=([0-9]{1,9})-([0-9
 
 @dataclass(slots=True)
 class PoolOptions:
-    """Of one pool. `labels` and `resources` are as they were typed, for `start`."""
+    """The options of one pool. `labels` and `resources` stay unparsed, so they can be passed to `start`."""
 
     name: str
     least: int
@@ -31,7 +31,7 @@ class PoolOptions:
 
     @property
     def start_options(self) -> list[str]:
-        """Of its processes on this machine."""
+        """The `start` options for the pool's local worker processes."""
         stated = ["--resources", ",".join(self.resources)] if self.resources else []
         return ["--labels", ",".join(self._all_labels), *stated]
 
@@ -40,7 +40,7 @@ class PoolOptions:
         return (f"{resources.KIND_LABEL}={self.name}", *self.labels)
 
     def shape(self, slots: int | None, *, has_no_other_labels: bool) -> NodeProfile:
-        """Until one of its nodes has been seen. Raises ValueError."""
+        """Return the node profile to assume until one of the pool's nodes has joined. Raises `ValueError`."""
         stated = read_resources(tuple(self.resources))
         unlimited = {resources.CPU: resources.millicpu_max, resources.MEMORY: resources.memory_max}
         return NodeProfile(
@@ -54,7 +54,7 @@ class PoolOptions:
 def read_pools(
     pools: Sequence[str], labels: Sequence[str], stated: Sequence[str], workers_max: int
 ) -> list[PoolOptions]:
-    """In the order given. Raises click.UsageError."""
+    """Return the pools in command-line order. Raises `click.UsageError` for invalid options."""
     found: dict[str, PoolOptions] = {}
     for text in pools:
         match = _POOL.fullmatch(text)

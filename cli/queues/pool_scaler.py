@@ -1,8 +1,7 @@
-"""`autoscale --pool`: several kinds of node, each a fleet of its own.
+"""Scales several pools of nodes for `autoscale --pool`, each as its own fleet.
 
-Once a second: what needs what (`GET /v1/autoscale/work`), how many of each kind should there be (pools.py), and what
-has to be done for it (autoscaler.py). What a kind is like is told by its youngest node, and remembered when it has
-none.
+Once a second, it reads the demand (`GET /v1/autoscale/work`), computes the size of each pool (pool_sizing.py), and
+applies it (autoscaler.py). A pool's node profile comes from its newest node, and is remembered while the pool is empty.
 """
 
 from __future__ import annotations
@@ -23,16 +22,19 @@ from thaiyyal.api.cluster import Member
 from thaiyyal.client import ApiError, Client, ClientError
 
 PRICE_REFRESH_S: Final = 60.0
-"""Between two looks at the price list."""
+"""The interval at which the price list is reloaded."""
 _REPORTED_DEMANDS_MAX: Final = 1000
-"""Needs of which it is remembered that nobody takes them; then all are forgotten."""
+"""The number of unschedulable demands that are remembered as reported, before the set is cleared."""
 
 Json = Mapping[str, Any]
 
 
 @dataclass(slots=True, kw_only=True)
 class ManagedPool:
-    """One `--pool`. `is_described`: by options, which count for more than a node that has gone."""
+    """One `--pool` and its fleet.
+
+    `is_described` means that options gave its profile, which takes precedence over that of a departed node.
+    """
 
     name: str
     bounds: ScalingLimits
@@ -42,20 +44,20 @@ class ManagedPool:
 
 
 class PoolScaler:
-    """Brings the fleets to the numbers that `Pools` decides on."""
+    """Keeps each fleet at the size that `PoolSizer` chooses."""
 
     def __init__(self, kinds: Sequence[ManagedPool], pools: PoolSizer) -> None:
         self._kinds = kinds
         self._pools = pools
         self._controllers = {kind.name: FleetController(kind.fleet) for kind in kinds}
-        self._ended: set[str] = set()  # they are members a while longer
+        self._ended: set[str] = set()  # Stopped workers that are still listed as members.
         self._prices: Sequence[Json] = ()
         self._prices_due = float("-inf")
         self._reported_demands: set[str] = set()
         self._last_messages: dict[str, str] = {}  # by subject
 
     async def poll(self, client: Client, now: float) -> None:
-        """One round. Raises nothing that a cluster in trouble may say."""
+        """Run one scaling round. Errors from the cluster are reported, not raised."""
         try:
             work, members = await asyncio.gather(client.autoscale_work(), client.cluster.members())
         except ClientError as error:
@@ -142,7 +144,9 @@ class PoolScaler:
         mine: list[Member],
         holding: set[str],
     ) -> None:
-        """Whom somebody else has drained or paused is left alone, and replaced as far as the pool's bound allows."""
+        """Resize one pool. Workers that someone else drained or paused are left alone, and replaced up to
+        the maximum.
+        """
         fleet, controller, wanted = (
             kind.fleet,
             self._controllers[kind.name],
@@ -162,7 +166,7 @@ class PoolScaler:
         self._ended.update(await controller.end_drained(client, mine, keeps_others=True))
 
     async def _read_prices(self, client: Client, now: float) -> None:
-        """Without an answer those stay that were read last."""
+        """Reload the prices if they are due. On failure, the previous prices remain."""
         if now < self._prices_due or len(self._kinds) < 2:
             return
         try:
@@ -196,8 +200,11 @@ class PoolScaler:
 
 
 def price_of(rows: Sequence[Json], labels: Mapping[str, str], today: str) -> Decimal | None:
-    """Of an hour, by the `nodes` of the price list: of the rows that fit and have begun, the one with the most labels;
-    of as many, those that the list names first; of these the latest."""
+    """Return the hourly price of a node with these labels, from the `nodes` rows of the price list.
+
+    Among the matching rows that are in effect, the one with the most labels wins. Ties go to the labels that are listed
+    first, and then to the latest `valid_from`.
+    """
     fitting = [row for row in rows if row["labels"].items() <= labels.items()]
     order = [row["labels"] for row in fitting]
     in_effect = [row for row in fitting if (row["valid_from"] or "") <= today]
@@ -222,7 +229,7 @@ def _node(capacity: Json) -> PoolNode:
 
 
 def _need_text(need: WorkDemand) -> str:
-    """Names are of users, and go to a terminal."""
+    """Describe a demand. User-supplied names are sanitized for the terminal."""
     requirements = [f"{name}={value}" for name, value in sorted(need.labels.items())]
     requirements += [amount_text(name, amount) for name, amount in (need.size or {}).items()]
     requirements += ["a node that is not pre-emptible"] * need.is_steady + ["walls"] * need.needs_walls

@@ -1,12 +1,12 @@
-"""How many nodes each pool should have, from one look at the work to the next. Pure: work and time are arguments.
+"""Decides how many nodes each pool should have. It does no I/O: demand and time are arguments.
 
-A pool is a kind of node. The band and the two times are those of a single number (node/worker/scaling.py), but for
-steps with `resources`: they are packed, and need no room to spare.
+A pool is one kind of node. The utilization band and the two delays are the same as for a single fleet
+(node/worker/autoscaling/scaler.py). Steps with `resources` are the exception: they are packed without headroom.
 
-- A pool grows by what the work takes when the cheapest kinds are filled first (placing.py).
-- One that has not got what it asked for within `patience_s` is *late*: the others count on no more than it has. It goes
-  on asking while the work is there, so when its nodes do come, the dearer ones go.
-- A pool shrinks to what the work takes of the nodes that are there, never in the hope of others.
+- A pool grows by what the work needs when the cheapest pools are filled first (bin_packing.py).
+- A pool that does not get its requested nodes within `patience_s` is *late*, and other pools count only on the nodes
+  that it has. Its request stays open while the work exists, so when its nodes arrive, they replace more expensive ones.
+- A pool shrinks based only on the nodes that exist, never on nodes that are expected.
 """
 
 from __future__ import annotations
@@ -25,31 +25,31 @@ from cli.queues.bin_packing import (
 from node.worker.autoscaling.scaler import GROW_UTILIZATION, SHRINK_UTILIZATION, TARGET_UTILIZATION
 
 PATIENCE_S: Final = 120.0
-"""A machine of a cloud boots and joins within about a minute."""
+"""The default wait for requested nodes. A cloud machine boots and joins in about a minute."""
 
 
 @dataclass(slots=True)
 class _PendingResize:
-    """A reason for another number: since when it has held, and the mildest change that it has asked for."""
+    """A resize that is waiting out its delay: when it was first indicated, and the mildest target since then."""
 
     since: float
     number: int
 
 
 class PoolTarget:
-    """What is decided for one kind."""
+    """The target size of one pool, and the state needed to adjust it."""
 
     def __init__(self, number: int) -> None:
         self.number = number
         self.is_late = False
-        self.short_since: float | None = None  # it has had fewer than `number`, and none has come
+        self.short_since: float | None = None  # Since when it has been below `number` with no new node.
         self.previous_count = 0
         self.pending_growth: _PendingResize | None = None
         self.pending_shrink: _PendingResize | None = None
 
 
 class PoolSizer:
-    """Owner of the numbers."""
+    """Tracks the target size of every pool."""
 
     def __init__(
         self,
@@ -59,14 +59,14 @@ class PoolSizer:
         shrink_after_s: float,
         patience_s: float = PATIENCE_S,
     ) -> None:
-        """`numbers`: how many there are, by kind."""
+        """Start from `numbers`, the current node count of each pool."""
         self.pools = {name: PoolTarget(number) for name, number in numbers.items()}
         self._grow_after_s = grow_after_s
         self._shrink_after_s = shrink_after_s
         self._patience_s = patience_s
 
     def reset_timers(self) -> None:
-        """The work is not known: what has lasted so far counts no more."""
+        """Discard pending resizes and lateness timers, because the current demand is unknown."""
         for pool in self.pools.values():
             pool.pending_growth = pool.pending_shrink = pool.short_since = None
 
@@ -77,7 +77,7 @@ class PoolSizer:
         others: Sequence[PoolNode],
         supplies: Sequence[PoolSupply],
     ) -> None:
-        """`supplies`: one for each pool, the cheapest first; `others`: nodes that are in none."""
+        """Update the target sizes. `supplies` lists the pools, cheapest first, and `others` the nodes in no pool."""
         for supply in supplies:
             pool = self.pools[supply.name]
             pool.number = min(max(pool.number, supply.least), supply.most)
@@ -128,7 +128,7 @@ class PoolSizer:
 def unschedulable_demands(
     needs: Sequence[WorkDemand], others: Sequence[PoolNode], supplies: Sequence[PoolSupply]
 ) -> list[WorkDemand]:
-    """What waits, and neither a node that is there nor one that could be started can take."""
+    """Return the waiting work that no existing node and no new node of any pool could run."""
     shapes = [node.shape for nodes in (others, *(each.nodes for each in supplies)) for node in nodes]
     shapes += [each.shape for each in supplies]
     return [need for need in needs if need.waiting and not any(shape.can_run(need) for shape in shapes)]

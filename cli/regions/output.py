@@ -1,4 +1,4 @@
-"""Regions as people read them: the table with its round trips, the verdict, drains and drills. Pure."""
+"""Formats the regions table, round-trip times, fault tolerance, drains and drills. It does no I/O."""
 
 from __future__ import annotations
 
@@ -20,12 +20,15 @@ _PHASES: Final = {"preparing": "is being prepared", "returning": "is ending"}
 
 
 def name_text(region: str) -> str:
-    """Of the nodes without one, too."""
+    """Return a region's printable name, or `no region` for the nodes that have none."""
     return one_line(region) or NO_REGION
 
 
 def table_lines(regions: Sequence[Region], width: int) -> list[str]:
-    """Where `width` is too little for one table, the round trips follow in a second one, by numbers if need be."""
+    """Return the lines of the regions table.
+
+    If it does not fit in `width`, the round-trip times move to a second table, with numbered columns if necessary.
+    """
     names = [name_text(region.name) for region in regions]
     left = [
         ["REGION", *names],
@@ -66,7 +69,7 @@ def _nodes(region: Region) -> str:
 
 
 def _voters_and_leads(regions: Sequence[Region]) -> list[str]:
-    """Two columns in one: what is said of a witness may use the room of the second."""
+    """Return VOTERS and LEADS as one column, so that a witness note can extend into the second."""
     rows = [("VOTERS", "LEADS"), *((_voters(region), "yes" * region.leads) for region in regions)]
     width = max(len(voters) for voters, leads in rows if leads)
     return [f"{voters:{width}}{_GAP}{leads}".rstrip() for voters, leads in rows]
@@ -99,18 +102,18 @@ def _ms(ms: float) -> str:
 
 
 def verdict_line(view: RegionsOverview) -> str:
-    """Whether any loss is survived, and the price."""
+    """Describe whether the cluster survives the loss of any region, and the commit latency."""
     commit = "" if view.commit_ms is None else f" · a commit takes {_ms(view.commit_ms)} ms"
     return one_line(view.verdict) + commit
 
 
 def verdict_style(view: RegionsOverview) -> str:
-    """Its colour."""
+    """Return the colour for `verdict_line`."""
     return "red" if view.leader_id is None else "green" if view.survives_any_loss else "yellow"
 
 
 def remarks(view: RegionsOverview) -> list[str]:
-    """What is other than usual, a line for each."""
+    """Return one line for each unusual condition."""
     lines = [one_line(text) for text in (*view.missing, *view.warnings)]
     for region in view.regions:
         if region.status == "down" and view.leader_id is not None:
@@ -132,14 +135,14 @@ def remarks(view: RegionsOverview) -> list[str]:
 
 
 def home_without_leader(view: RegionsOverview) -> Region | None:
-    """The home, if somebody leads elsewhere and no drill is the reason."""
+    """Return the home region if the leader is elsewhere and no drill explains that."""
     if view.leader_id is None or view.drill is not None:
         return None
     return next((region for region in view.regions if region.home and not region.leads), None)
 
 
 def status_line(view: RegionsOverview) -> str:
-    """All in one line, for `status`."""
+    """Summarize all regions on one line, for `status`."""
     count = f"{len(view.regions)} region{'s' * (len(view.regions) != 1)}"
     down = [each for each in view.regions if each.status == "down"]
     lost = [f"{name_text(each.name)} is {'away' if each.drain else 'lost or cut off'}" for each in down]
@@ -149,7 +152,7 @@ def status_line(view: RegionsOverview) -> str:
 
 
 def drain_line(drain: RegionDrain) -> str:
-    """How far it is."""
+    """Describe the progress of a drain."""
     return _drain_state(drain) + (f": {one_line(drain.detail)}" if drain.detail else "")
 
 
@@ -158,12 +161,12 @@ def _drain_state(drain: RegionDrain) -> str:
 
 
 def undrain_command(region: str) -> str:
-    """To be pasted."""
+    """Return the command that undrains a region."""
     return f"thaiyyal-node regions undrain {name_text(region)}"
 
 
 def drill_line(drill: Drill) -> str:
-    """Its phase; of one that has ended, its report."""
+    """Describe a drill's phase, or its outcome if it has ended."""
     if drill.has_ended:
         state = (drill.outcome or "ended").replace("_", " ")
     elif drill.phase == "silent":
@@ -175,5 +178,5 @@ def drill_line(drill: Drill) -> str:
 
 
 def drill_command(drill: Drill, option: str) -> str:
-    """To be pasted."""
+    """Return the `regions drill` command for this drill, with the given option."""
     return f"thaiyyal-node regions drill {name_text(drill.region)} {option}"

@@ -1,0 +1,1 @@
+"""The `secret` and `encryption` commands, each in its own module in commands/."""

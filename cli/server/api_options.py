@@ -1,4 +1,4 @@
-"""Options of `start` about the API: who is let in, and over which transport."""
+"""Options of `start` for API authentication and TLS."""
 
 from __future__ import annotations
 
@@ -67,14 +67,17 @@ _OPTIONS: Final = (
 
 
 def api_options(command: Command) -> Command:
-    """All of them, in the order of the help."""
+    """Add the API options to a command, in the order that `--help` shows them."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
 def access_settings(host: str, others: dict[str, Any]) -> AccessSettings:
-    """Takes the options out of `others`. Raises click.UsageError where they do not fit together."""
+    """Remove the API options from `others` and return them as settings.
+
+    Raises `click.UsageError` if they conflict.
+    """
     from node.api.auth.settings import AccessSettings
 
     names = ("open", "tls", "tls_cert", "tls_key", "insecure", "hsts", "client_ca")

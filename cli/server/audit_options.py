@@ -1,4 +1,4 @@
-"""Options of `start` about the audit log."""
+"""Options of `start` for the audit log."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ _OPTIONS: Final = (
 
 
 def audit_options(command: Command) -> Command:
-    """All of them, in the order of the help."""
+    """Add the audit options to a command, in the order that `--help` shows them."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command

@@ -1,7 +1,7 @@
-"""Options of `start` that concern other nodes: read, checked before anything is opened, and refused with what to do.
+"""Options of `start` for cluster membership, which are validated before the node opens anything.
 
-`cluster_options` adds them to the command; `membership` checks what belongs together and fills in what follows: a
-node that joins another host listens on all its addresses and tells the one that leads there.
+`cluster_options` adds them to the command. `membership` checks them together and derives defaults. For example, a node
+that joins another host listens on all interfaces and advertises the address that routes to that host.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from cli.common.options import duration_s
 from node.sites import Site, site_of
 
 CLUSTER_PORT: Final = 7411
-# As gossip carries them; see gossip/meta.py.
+# The longest name that gossip can carry; see gossip/meta.py.
 name_chars_max: Final = 64
 token_file_bytes_max: Final = 4096
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -29,7 +29,7 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MembershipOptions:
-    """What NodeSettings.from_options takes of these options."""
+    """The validated cluster options, as input for `NodeSettings.from_options`."""
 
     host: str
     port: int
@@ -77,7 +77,7 @@ def _queues(text: str) -> tuple[str, ...]:
 
 
 def read_labels(values: tuple[str, ...]) -> dict[str, str]:
-    """Of options such as `zone=b,disk=ssd`. Raises ValueError."""
+    """Parse option values such as `zone=b,disk=ssd`. Raises `ValueError` if one is invalid."""
     labels: dict[str, str] = {}
     for pair in [pair for value in values for pair in value.split(",")]:
         name, equals, value = (part.strip() for part in pair.partition("="))
@@ -213,7 +213,7 @@ _OPTIONS: Final = (
 
 
 def cluster_options(command: Command) -> Command:
-    """All of them, in the order of the help."""
+    """Add the cluster options to a command, in the order that `--help` shows them."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
@@ -240,7 +240,7 @@ def membership(
     tls_key: Path | None,
     tls_ca: Path | None,
 ) -> MembershipOptions:
-    """What belongs together, checked. Raises click.UsageError and click.BadParameter."""
+    """Validate the cluster options together. Raises `click.UsageError` or `click.BadParameter`."""
     host, port, advertise = _resolve_addresses(cluster, advertise, join or _known_peers(data_dir))
     if role == "worker" and not join and not has_identity(data_dir):
         raise click.UsageError(
@@ -271,7 +271,7 @@ def membership(
 
 
 def _known_peers(data_dir: Path) -> tuple[str, ...]:
-    """Members that this node knows of earlier: a later start without --join has the same address as the first one."""
+    """Return the peers saved by an earlier run, so that a restart without `--join` picks the same address."""
     from node.cluster.membership.discovery import read_addresses
 
     return tuple(reversed(read_addresses(data_dir / "neighbours.json")))
@@ -282,7 +282,7 @@ def _resolve_addresses(
 ) -> tuple[str, int, str | None]:
     remote_peers = [address for address in join if not is_loopback(parse_address(address)[0])]
     if cluster is None:
-        everywhere = "::"  # mutual TLS guards it, and other hosts have to reach it
+        everywhere = "::"  # Other hosts must reach it, and mutual TLS protects it.
         cluster = (everywhere if remote_peers or advertise else loopback_towards(join), CLUSTER_PORT)
     host, port = cluster
     if advertise is not None:
@@ -318,14 +318,17 @@ def _check_advertise(advertise: str) -> None:
 
 
 def _network_error(error: OSError, text: str, option: str) -> click.ClickException:
-    """Without a network, as while a machine boots, the next start may do: a service manager has to know."""
+    """Return the exception to raise for a failed name or route lookup.
+
+    A missing network, as during boot, is temporary. It gets an exit code that tells a service manager to retry.
+    """
     if error.errno in (socket.EAI_AGAIN, errno.ENETUNREACH, errno.EHOSTUNREACH):
         return exits.Stop(f"{option}: {text}", exits.CANNOT_START)
     return click.BadParameter(text, param_hint=option)
 
 
 def own_address_towards(address: str) -> str:
-    """The address of this host that is used on the way to another one; nothing is sent."""
+    """Return the local address that routes to `address`, without sending any packet."""
     host, port = parse_address(address)
     try:
         family, kind, protocol, _, where = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0]
@@ -373,7 +376,7 @@ def _check_gossip(role: str, queues: tuple[str, ...], labels: dict[str, str], ho
 
 
 def has_identity(data_dir: Path) -> bool:
-    """Whether the directory belongs to a member of a cluster already."""
+    """Return whether the data directory already belongs to a cluster member."""
     return (data_dir / "security" / "cluster.json").exists()
 
 

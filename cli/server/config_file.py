@@ -1,7 +1,7 @@
-"""The settings of a node in a TOML file, read into what click takes as values of the options of `start`.
+"""Reads a node's settings from a TOML file, as values for the click options of `start`.
 
-A key is the option's name with underscores: `--data-dir` is `data_dir`. There is no list of keys: names, forms and
-bounds are those of the options. Options that are given several times take a list, those of NAME=VALUE a table. Paths
+A key is the option's name with underscores: `--data-dir` becomes `data_dir`. There is no separate schema, because the
+options define the names, types and ranges. Repeatable options take a list, and NAME=VALUE options take a table. Paths
 are relative to the file's directory.
 """
 
@@ -25,26 +25,26 @@ _TABLE: Final = re.compile(r"\s*\[+\s*([\w-]+)")
 
 
 class ConfigInvalid(click.ClickException):
-    """A setting from a file or a variable is wrong; the text begins with its place."""
+    """A setting in a file or environment variable is invalid. The message starts with its location."""
 
     exit_code = exits.USAGE
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigFile:
-    """`values` and `lines` (from 1) have a key for each setting in the file."""
+    """A parsed configuration file, with the value and the 1-based line number of each setting."""
 
     path: Path
     values: Mapping[str, Any] = field(repr=False)
     lines: Mapping[str, int]
 
     def location(self, key: str) -> str:
-        """`/etc/thaiyyal-node/config.toml:12`."""
+        """Return the location of a setting, such as `/etc/thaiyyal-node/config.toml:12`."""
         return f"{self.path}:{self.lines[key]}"
 
 
 def read_config_file(path: Path, options: Mapping[str, click.Option]) -> ConfigFile:
-    """`options` by their keys. Raises ConfigInvalid for the first thing that is wrong."""
+    """Parse the file against `options`, which maps keys to options. Raises `ConfigInvalid` at the first error."""
     text = _text(path)
     try:
         document = tomllib.loads(text)
@@ -103,7 +103,7 @@ def _suggestion(key: str, options: Mapping[str, click.Option]) -> str:
 
 
 def _check_not_misplaced(key: str, value: Any, options: Mapping[str, click.Option]) -> None:
-    """What stands below `[limit]` belongs to it, also when it was meant for the node."""
+    """Reject a top-level setting that was written below `[limit]` or `[setting]`, and so became part of it."""
     if key not in ("limit", "setting") or not isinstance(value, dict):
         return
     for name in value:
@@ -114,7 +114,7 @@ def _check_not_misplaced(key: str, value: Any, options: Mapping[str, click.Optio
 
 
 def _to_option_value(option: click.Option, value: Any, directory: Path) -> Any:
-    """As it would come from the command line. Raises ValueError with what is allowed."""
+    """Convert a TOML value to its command-line form. Raises `ValueError`, which names the allowed values."""
     takes_pairs = "=" in (option.metavar or "")
     takes_list = option.multiple or "," in (option.metavar or "")
     if isinstance(value, dict) and takes_pairs:
@@ -151,7 +151,7 @@ def _text_of(value: Any) -> str:
 
 
 def _line_of(text: str, key: str) -> int:
-    """Where a setting or its table begins; 1 for what is written in a way that this does not know."""
+    """Return the line on which a setting or its table starts, or 1 if the syntax is not recognized."""
     name = re.compile(rf"\s*[\"']?{re.escape(key)}[\"']?\s*[=.]")
     top = True
     for number, line in enumerate(text.splitlines(), 1):
@@ -166,5 +166,5 @@ def _line_of(text: str, key: str) -> int:
 
 
 def key_of(option: click.Option) -> str:
-    """`--data-dir` is `data_dir`, here and, in capitals behind THAIYYAL_, in the environment."""
+    """Return an option's key: `data_dir` for `--data-dir`, whose variable is `THAIYYAL_DATA_DIR`."""
     return option.opts[0].removeprefix("--").replace("-", "_")

@@ -1,8 +1,9 @@
-"""`dev`: a whole cluster of real node processes on this machine, one command, Ctrl-C ends it.
+"""Runs a cluster of real node processes on this machine for `dev`, until Ctrl-C.
 
-The first node founds the cluster; the others get a token over its API and join. Each is a child process in a session of
-its own, so that Ctrl-C reaches this process alone and the nodes end in order; when it is killed, Linux ends them. Logs
-go to files beside the data. With `--data-dir` the ports are kept too, and the next `dev` goes on with the same cluster.
+The first node creates the cluster, and the others join with a token from its API. Each node is a child process in its
+own session, so Ctrl-C reaches only this process, which stops the nodes in order. If this process is killed, Linux
+terminates them. Logs go to files next to the data directories. With `--data-dir`, the ports are saved too, so the next
+`dev` resumes the same cluster.
 """
 
 from __future__ import annotations
@@ -41,16 +42,16 @@ from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.client import ApiError, Client, ClientError
 
 nodes_max: Final = 32
-# A node imports, opens its log and starts runners: seconds on a busy machine.
+# On a busy machine, a node needs many seconds to import its code, open its log and start its runners.
 start_timeout_s: Final = 90.0
-# A stop drains for 5 s at most; what has not ended then is killed, which loses nothing either.
+# A stopping node drains for at most 5 s. After this timeout it is killed, which loses no data.
 stop_timeout_s: Final = 25.0
 _COLOURS: Final = ("cyan", "green", "magenta", "yellow", "blue", "bright_red")
 
 
 @dataclass(frozen=True, slots=True)
 class DevNodePorts:
-    """Of one node, on 127.0.0.1. `cluster` is TCP and UDP."""
+    """The loopback ports of one node. `cluster` is used for both TCP and UDP."""
 
     api: int
     cluster: int
@@ -58,7 +59,7 @@ class DevNodePorts:
 
 @dataclass(slots=True)
 class DevNode:
-    """One node process. The only writer of `process` is Development."""
+    """One node process of a development cluster. Only `DevCluster` sets `process`."""
 
     name: str
     directory: Path
@@ -66,8 +67,8 @@ class DevNode:
     colour: str
     site: Site = NO_SITE
     process: asyncio.subprocess.Process | None = None
-    printed: int = 0  # bytes of the log that were shown with --verbose
-    exit_reported: bool = False  # its end was reported
+    printed: int = 0  # Log bytes already shown by --verbose.
+    exit_reported: bool = False
     started: bool = False
     watch_task: asyncio.Task[None] | None = field(default=None, repr=False)
 
@@ -89,7 +90,7 @@ class DevNode:
 
 
 def create_dev_nodes(directory: Path, nodes: int, api_port: int) -> list[DevNode]:
-    """The nodes n1, n2 … with their ports: those of the last time, else free ones, written down for the next."""
+    """Return the nodes n1, n2, …, reusing the ports of the previous run and saving newly chosen ones."""
     ports_file = directory / "dev.json"
     try:
         written: dict[str, Any] = json.loads(ports_file.read_text()) if ports_file.exists() else {}
@@ -120,8 +121,11 @@ def create_dev_nodes(directory: Path, nodes: int, api_port: int) -> list[DevNode
 
 
 def assign_regions(children: Sequence[DevNode], regions: Sequence[str], witness: str) -> None:
-    """Deal them out to `regions` in turn; with `witness` the last is one, there. What is not said is as it was the last
-    time. Raises SiteDamaged, OSError."""
+    """Assign the nodes to `regions` round-robin.
+
+    If `witness` names a region, the previous witness, or else the last node, becomes a witness there. Anything
+    unspecified stays as in the previous run. Raises `SiteDamaged` or `OSError`.
+    """
     for child in children:
         child.site = load_site(child.directory) or NO_SITE
     if witness:
@@ -134,8 +138,9 @@ def assign_regions(children: Sequence[DevNode], regions: Sequence[str], witness:
 
 
 def _free_ports(taken: set[int], base: int) -> DevNodePorts:
-    """`base` and the one after it, else those 10, 20 … above. Far below the ports that the system gives to outgoing
-    connections: what is written down today is free tomorrow, too.
+    """Return the first free pair of adjacent ports, trying `base`, `base + 10`, and so on.
+
+    These are far below the ephemeral range, so outgoing connections do not take the saved ports between runs.
     """
     for api in range(base, min(base + 10 * 200, 65535), 10):
         ports = DevNodePorts(api, api + 1)
@@ -151,7 +156,7 @@ class _NodeEnded(Exception):
 
 
 class DevCluster:
-    """The cluster of one `dev`: starts the nodes, tells of those that end, ends all."""
+    """Starts the nodes of one `dev` command, reports those that exit, and stops them all at the end."""
 
     def __init__(
         self,
@@ -162,7 +167,7 @@ class DevCluster:
         for_steps: Sequence[str] = (),
         verbose: bool,
     ) -> None:
-        """`options`: of every node; `for_steps`: of all but a witness."""
+        """Prepare the cluster. Every node gets `options`, and every node except a witness gets `for_steps`."""
         self._children = list(children)
         working = [child.name for child in self._children if not child.site.is_witness]
         self._workers = set(working[len(working) - workers :])
@@ -171,10 +176,10 @@ class DevCluster:
         self._verbose = verbose
         self._stop = asyncio.Event()
         self._signals = 0
-        self._survived = 0  # as it was told last
+        self._survived = 0  # The fault tolerance that was last reported.
 
     async def run(self) -> int:
-        """Until Ctrl-C, SIGTERM, or the end of the last node; the exit status."""
+        """Run until Ctrl-C, SIGTERM or the exit of the last node, and return the exit status."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             loop.add_signal_handler(number, self._on_signal)
@@ -231,7 +236,7 @@ class DevCluster:
         founder, *others = self._children
         note(f"starting {len(self._children)} nodes; logs in {founder.log.parent}/*.log")
         known = [child for child in self._children if has_identity(child.directory)]
-        for child in known:  # members of an earlier run: none of them may be able to decide anything alone
+        for child in known:  # Start all existing members, because one alone may lack a quorum.
             await self._launch(child, token=None)
         if founder not in known:
             await self._launch(founder, token=None)
@@ -272,7 +277,7 @@ class DevCluster:
         return command
 
     async def _watch(self, child: DevNode) -> None:
-        """Tell of its end, unless that was asked for."""
+        """Report the node's exit, unless the cluster is being stopped."""
         assert child.process is not None
         status = await child.process.wait()
         if self._stop.is_set():
@@ -295,7 +300,7 @@ class DevCluster:
         return made.text
 
     async def _wait_until(self, condition: Any, what: str) -> None:
-        """Look again and again. Raises _NodeEnded when a node ends meanwhile, or the time does."""
+        """Poll until `condition` holds. Raises `_NodeEnded` if a node exits or the wait times out."""
         try:
             async with asyncio.timeout(start_timeout_s):
                 while not await condition():
@@ -352,7 +357,7 @@ class DevCluster:
         out.print(plain_table(*table, width=out.width, drops=("ID", *MEMBER_DROPS[:-2])))
         self._survived = view.losses_survived
         voters = min(view.voters_wanted, len(self._children) - len(self._workers))
-        if view.losses_survived <= 0 and voters >= 3:  # nothing is wrong: they have just come
+        if view.losses_survived <= 0 and voters >= 3:  # Expected: the nodes have only just joined.
             out.print("In a few seconds the cluster survives the loss of a node; a line here says when.")
         else:
             self._print_survival(view)
@@ -375,10 +380,10 @@ class DevCluster:
         line = with_node(fault_tolerance_line(view), None if first == "127.0.0.1:7410" else [first])
         out_console().print(Text(line, style="green" if view.losses_survived > 0 else "yellow"))
 
-    # ---- while they run, and the end
+    # ---- running and stopping
 
     async def _report_fault_tolerance(self) -> None:
-        """A line each time that the number of losses changes: new voters take some seconds."""
+        """Print a line whenever the number of tolerated node losses changes. New voters take a few seconds."""
         reported = self._survived
         while True:
             await asyncio.sleep(1.0)
@@ -396,7 +401,7 @@ class DevCluster:
         await asyncio.wait(watching)
 
     async def _stop_all(self) -> None:
-        """Those that joined first, then the first one; what takes too long is killed."""
+        """Stop the nodes that joined, and then the first node. Kill any that take too long."""
         self._stop.set()
         if any(child.is_running for child in self._children):
             note("stopping the nodes")
@@ -432,7 +437,7 @@ class DevCluster:
 
 
 def _workflow_to_try() -> list[str]:
-    """Commands that run one, which has to be written first where there is no checkout."""
+    """Return the commands that run an example workflow, and that write it first if it is missing."""
     example = "examples/order.json"
     written = Path(example).is_file()
     return [*([] if written else ["examples write order"]), f"run {example}"]
@@ -448,4 +453,4 @@ def _command_text(command: Sequence[str]) -> str:
     import shlex
 
     typed = " ".join(["thaiyyal-node", "start", *map(shlex.quote, command[len(START_NODE) :])])
-    return typed.replace(" --log-format json", "")  # that is for the files of logs
+    return typed.replace(" --log-format json", "")  # Only meant for the log files.

@@ -1,4 +1,4 @@
-"""Options of `start` about the names of steps."""
+"""Options of `start` for workload identity."""
 
 from __future__ import annotations
 
@@ -47,14 +47,14 @@ _KEY_LIFE_S_MAX: Final = 3650 * 86_400
 
 
 def identity_options(command: Command) -> Command:
-    """All of them, in the order of the help."""
+    """Add the workload identity options to a command, in the order that `--help` shows them."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
 def workload_identity_settings(others: dict[str, Any]) -> NameSettings:
-    """Takes the options out of `others`. Raises click.UsageError."""
+    """Remove the identity options from `others` and return them as settings. Raises `click.UsageError`."""
     from node.cluster.workload_identity_settings import NameSettings
 
     if others["identity_key_life"] > _KEY_LIFE_S_MAX:

@@ -1,11 +1,11 @@
-"""Process 1 of a container has a duty that the system does for others: whoever loses its parent becomes its child, and
-stays as a zombie unless it is waited for.
+"""A minimal init process, for a node that is started as PID 1 of a container.
 
-A node waits for its runners by name and must not be told of strangers, nor lose a status to somebody who waits for
-everybody. So process 1 starts the node as its child, and does nothing but what process 1 has to: it buries the dead,
-passes signals on, and ends as the node does. Where somebody else is process 1 (`docker run --init`) there is no need.
+PID 1 inherits orphaned processes, which remain zombies until it waits for them. The node cannot do that itself: it
+waits for its runners by PID, and a wait for any child could consume a runner's exit status. So PID 1 forks the node,
+and then only reaps zombies, forwards signals, and exits with the node's status. None of this happens when another
+program is PID 1 (`docker run --init`).
 
-Run as a program it is what is left of process 1: a small one, which knows nothing of nodes.
+After the fork, PID 1 executes this file as a small standalone script that imports nothing from the node.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ _FAULT_SIGNALS: Final[set[int]] = {
     signal.SIGABRT,
     signal.SIGSYS,
 }
-"""Signals that a process gives itself by a fault."""
+"""Signals caused by a fault in the process itself."""
 _TERMINAL_SIGNALS: Final[set[int]] = {signal.SIGTTIN, signal.SIGTTOU}
 
 
 def fork_if_pid_1() -> None:
-    """Returns at once, or, when this is process 1, in a child of it. Call it before there are threads."""
+    """Fork if this is PID 1, and return only in the child. Call this before starting any thread."""
     if os.getpid() != 1:
         return
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _handled_signals())
@@ -38,7 +38,7 @@ def fork_if_pid_1() -> None:
     sys.stderr.flush()
     child = os.fork()
     if child:
-        if os.path.isfile(__file__):  # else, or when that fails, it goes on as it is, with some 10 MB more
+        if os.path.isfile(__file__):  # Without the exec, PID 1 still works but uses about 10 MB more.
             with contextlib.suppress(OSError):
                 os.execv(sys.executable, [sys.executable, "-I", "-S", __file__, str(child)])  # noqa: S606 - no shell
         _serve(child)
@@ -47,8 +47,11 @@ def fork_if_pid_1() -> None:
 
 
 def _take_terminal() -> None:
-    """In a group of its own, or Ctrl-C would come twice: from the terminal, and from process 1. Ctrl-Z does nothing,
-    as to process 1: no shell is here to let a stopped node go on."""
+    """Move into a new foreground process group, and ignore Ctrl-Z.
+
+    In PID 1's group, Ctrl-C would arrive twice: from the terminal and from PID 1. Ctrl-Z is ignored because there is no
+    shell to resume a stopped node.
+    """
     signal.signal(signal.SIGTSTP, signal.SIG_IGN)
     os.setpgid(0, 0)
     with contextlib.suppress(OSError):  # there is no terminal
@@ -60,7 +63,7 @@ def _handled_signals() -> set[int]:
 
 
 def _serve(child: int) -> NoReturn:
-    """With the signals blocked, as they are from before the child was there: none is lost."""
+    """Forward signals and reap children. Signals have been blocked since before the fork, so none is lost."""
     while True:
         number = signal.sigwait(_handled_signals())
         if number == signal.SIGCHLD:
@@ -71,7 +74,7 @@ def _serve(child: int) -> NoReturn:
 
 
 def _reap_children(child: int) -> None:
-    """Ends this process with the node, and the container with it."""
+    """Reap all exited children. If the node has exited, exit with its status, which stops the container."""
     with contextlib.suppress(ChildProcessError):
         while True:
             pid, status = os.waitpid(-1, os.WNOHANG)

@@ -1,4 +1,4 @@
-"""Node processes that a command starts on this machine: they end with it, and their logs are read when they fail."""
+"""Helpers for node processes that a command starts locally: their environment, lifetime and logs."""
 
 from __future__ import annotations
 
@@ -18,23 +18,27 @@ _PR_SET_PDEATHSIG: Final = 1
 
 
 def parent_death_hook() -> Callable[[], None] | None:
-    """For a child between fork and exec: the system ends it in order (SIGTERM) when this process is gone, killed too.
-    None where that cannot be had: Linux has it."""
+    """Return a `preexec_fn` that has the kernel send SIGTERM to the child when this process exits or is killed.
+
+    Only Linux supports this. On other systems, the result is None.
+    """
     if sys.platform != "linux":
         return None
     libc, parent = ctypes.CDLL(None), os.getpid()
 
     def arm() -> None:
         libc.prctl(_PR_SET_PDEATHSIG, int(signal.SIGTERM), 0, 0, 0)
-        if os.getppid() != parent:  # it died before the signal was armed
+        if os.getppid() != parent:  # The parent died before the signal was armed.
             os._exit(1)
 
     return arm
 
 
 def node_environment(token: str | None) -> dict[str, str]:
-    """For `start` as a child: what the user has set for the node of this machine is not for this one. The token stands
-    here and not on the command line, which `ps` shows to everybody."""
+    """Return the environment for a child `start`, without the settings meant for this machine's own node.
+
+    The join token goes here, because `ps` shows command lines to every user.
+    """
     from cli.server.settings import CONFIG_VARIABLE, NO_FILE
     from cli.server.start_options import start_settings
 
@@ -58,7 +62,7 @@ def log_tail(log: Path) -> str:
 
 
 def log_line(line: bytes) -> str:
-    """A line of JSON as people read it."""
+    """Format a JSON log line as readable text."""
     text = line.decode("utf-8", "replace")
     try:
         fields = json.loads(text)

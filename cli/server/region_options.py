@@ -1,4 +1,4 @@
-"""Options of `start` that say where a node stands: `--region`, `--home`, and what goes with `--role witness`."""
+"""Options of `start` for a node's location: `--region`, `--home`, and the checks for `--role witness`."""
 
 from __future__ import annotations
 
@@ -18,12 +18,15 @@ _WORKER_OPTIONS: Final = (
     *("slots", "slots_min", "slots_max", "resources", "queues", "labels"),
     *("modules", "runner_user", "secret_stores"),
 )
-"""They promise work that a witness never does. Limits of steps are harmless there: one file may serve all nodes."""
+"""Options that are rejected for a witness, because it runs no steps.
+
+Step limits are still accepted, so that one configuration file can serve all nodes.
+"""
 _SOURCE_SUFFIXES: Final = ("", " (in the environment)", " (in the file of settings)")
 
 
 def read_region(context: click.Context, parameter: click.Parameter, name: str | None) -> str:
-    """For an option that names one; "" when it is not given."""
+    """Validate an option that names a region. Return "" if it was omitted."""
     if not name:
         return ""
     from node.language.policies.regions import checked_region
@@ -52,15 +55,18 @@ _OPTIONS: Final = (
 
 
 def site_options(command: Command) -> Command:
-    """Both, in the order of the help."""
+    """Add `--region` and `--home` to a command."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
 def site_settings(data_dir: Path, options: dict[str, Any]) -> Site:
-    """With what the directory remembers. Takes its own out of `options`, and leaves the role that the cluster knows a
-    witness by. Raises click.UsageError, exits.Stop."""
+    """Combine the region options with the values saved in the data directory.
+
+    This removes the region options from `options`, and changes the role `witness` to `voter`, which is how the cluster
+    sees it. Raises `click.UsageError` or `exits.Stop`.
+    """
     from node.site_file import SiteDamaged, SiteRefused, load_site, resolve_site
 
     explicit = _explicit_options()
@@ -86,7 +92,7 @@ def site_settings(data_dir: Path, options: dict[str, Any]) -> Site:
 
 
 def _explicit_options() -> dict[str, str]:
-    """Options that are given, by the name of their parameter: each as it is called, with where it stands."""
+    """Map the name of each explicitly set parameter to its flag and source, for error messages."""
     context = click.get_current_context()
     explicit = {}
     for option in context.command.params:

@@ -1,4 +1,4 @@
-"""What a running node takes of its settings when they are read again (SIGHUP): the log's level and form."""
+"""Reloads a running node's settings on SIGHUP. Only the log level and format take effect."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from cli.server.settings import ConfiguredCommand, arguments_of, settings_of, va
 log = logging.getLogger(__name__)
 
 RELOADABLE_SETTINGS: Final = ("log_format", "log_level")
-"""Settings that a running node takes; all others are those of its start."""
+"""The settings that a running node applies. All others require a restart."""
 
 
 class SettingsReloader:
-    """Called for each SIGHUP; says in the log what has changed, and what of it needs a restart."""
+    """The SIGHUP handler, which logs the settings that changed and those that need a restart."""
 
     def __init__(self, started: click.Context) -> None:
         self._command = started.command
@@ -27,7 +27,7 @@ class SettingsReloader:
         self._before = {each.key: each.value for each in settings_of(started)}
 
     def __call__(self) -> None:
-        """Read the file and the variables again, with the flags of the start."""
+        """Read the configuration file and environment again, with the original command-line flags."""
         from node.telemetry.logs import configure_logs
 
         try:
@@ -55,7 +55,7 @@ class SettingsReloader:
 
 
 def log_setting_sources(context: click.Context) -> None:
-    """In the log of a start: which settings are not from its command line."""
+    """Log the settings that came from a file or the environment, and warn about mistyped variables."""
     assert isinstance(context.command, ConfiguredCommand)
     flags = tuple(option.opts[0] for option in context.command.settings().values())
     elsewhere = {
@@ -67,7 +67,10 @@ def log_setting_sources(context: click.Context) -> None:
 
 
 def warn_of_unknown_variables(command: ConfiguredCommand, environment: Mapping[str, str]) -> None:
-    """A mistyped variable would be passed over in silence; others that begin alike belong to others."""
+    """Warn about variables that closely resemble a setting, because a typo would otherwise be ignored.
+
+    Other `THAIYYAL_` variables may be meant for other programs, and cause no warning.
+    """
     known = [variable_of(key) for key in command.settings()]
     names = [name.removeprefix("THAIYYAL_") for name in known]
     for name in sorted(environment):

@@ -1,4 +1,4 @@
-"""The options of `start` about what is behind walls (docs/features/walls.md)."""
+"""Options of `start` for the sandbox (`docs/features/walls.md`)."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def _writable(context: click.Context, parameter: click.Parameter, values: tuple[
 
 
 def sandbox_options(command: _F) -> _F:
-    """Adds them."""
+    """Add the sandbox options to a command."""
     options = [
         click.option(
             "--wall-read",
@@ -73,13 +73,16 @@ def sandbox_options(command: _F) -> _F:
 
 
 def with_sandbox_settings(worker: WorkerSettings, options: Mapping[str, Any]) -> WorkerSettings:
-    """`options`: all of `start`. Every file that the node is given is hidden, whichever option names it; but a CA is
-    no secret, and may be the system's own bundle."""
+    """Return the worker settings with the sandbox configured from all of the `options` of `start`.
+
+    Every file that an option names is hidden from the sandbox. CA files are the exception, because they are not secret
+    and may be the system's own bundle.
+    """
     values = [value for name, value in options.items() if not name.endswith("_ca")]
     given = [each for value in values for each in (value if isinstance(value, tuple) else (value,))]
     files = [each for each in given if isinstance(each, Path)] + default_config_paths(os.environ)
     files += _files_in(options["master_key_command"] or "")
-    if credentials := os.environ.get("CREDENTIALS_DIRECTORY"):  # of systemd
+    if credentials := os.environ.get("CREDENTIALS_DIRECTORY"):  # Set by systemd.
         files.append(Path(credentials))
     return replace(
         worker,
@@ -91,7 +94,10 @@ def with_sandbox_settings(worker: WorkerSettings, options: Mapping[str, Any]) ->
 
 
 def _files_in(command: str) -> list[Path]:
-    """Also as `--from=FILE`, or in a line for a shell. Not installed programs: one may be the steps' own Python."""
+    """Return the files that a command mentions, including in `--from=FILE` or an embedded shell line.
+
+    Installed programs are excluded, because one may be the Python that steps run on.
+    """
     words = [part for word in shlex.split(command) for part in (word, *re.split(r"[\s=<|;&()'\"]", word))]
     files = [Path(word) for word in dict.fromkeys(words) if os.path.isfile(word)]
     return [each for each in files if not (each.parent.name in ("bin", "sbin") and os.access(each, os.X_OK))]

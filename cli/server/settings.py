@@ -1,7 +1,7 @@
-"""A command whose options are also settings: of a flag, a variable, a file and a default, the first one counts.
+"""Lets a command's options come from a flag, an environment variable, a file or a default, in that order.
 
-click does the choosing (its `envvar` and `default_map`); this adds the file, names the place in what is refused, and
-tells where each value is from.
+click applies the precedence through `envvar` and `default_map`. This module reads the file, and reports the source of
+each value, including in errors.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ _PASSWORD: Final = re.compile(r"(?<=://)[^/@\s]+(?=@)")
 
 @dataclass(frozen=True, slots=True)
 class ResolvedSetting:
-    """One, as it was written. `origin`: `--slots`, `THAIYYAL_SLOTS`, `/etc/thaiyyal-node/config.toml:4`, `default`."""
+    """A setting's raw value and its source.
+
+    Examples of `origin` are `--slots`, `THAIYYAL_SLOTS`, `/etc/thaiyyal-node/config.toml:4` and `default`.
+    """
 
     key: str
     value: Any
@@ -36,14 +39,14 @@ class ResolvedSetting:
 
 
 def default_config_paths(environment: Mapping[str, str]) -> list[Path]:
-    """Where a file is looked for that nobody names; the first that exists counts."""
+    """Return the paths to search when no configuration file is given. The first that exists is used."""
     own = environment.get("XDG_CONFIG_HOME") or str(Path(environment.get("HOME") or "/", ".config"))
     return [Path(own, "thaiyyal-node", "config.toml"), SYSTEM_FILE]
 
 
 def _read_file(context: click.Context, parameter: click.Parameter, path: Path | None) -> Path | None:
-    """Before all others are looked at, so that it can have their values."""
-    if context.resilient_parsing:  # completion, which needs no values
+    """Load the configuration file. This callback runs first, so that the file can supply the other options."""
+    if context.resilient_parsing:  # Shell completion needs no values.
         return None
     if path is None:
         path = next(
@@ -72,10 +75,10 @@ config_option: Final = click.option(
 
 
 class ConfiguredCommand(click.Command):
-    """With `config_option` among its options; the help shows them in sections."""
+    """A command that takes `config_option`, and whose help groups its options into sections."""
 
     sections: ClassVar[Mapping[str, str]] = {}
-    """Title of each section by the name of its first option."""
+    """Maps the name of each section's first option to the section's title."""
 
     def __init__(self, *arguments: Any, **others: Any) -> None:
         super().__init__(*arguments, **others)
@@ -83,7 +86,7 @@ class ConfiguredCommand(click.Command):
             option.envvar = option.envvar or variable_of(key)
 
     def settings(self) -> dict[str, click.Option]:
-        """By key, in the order of the help."""
+        """Return the options by setting key, in the order that `--help` shows them."""
         return {
             key_of(option): option
             for option in self.params
@@ -91,7 +94,7 @@ class ConfiguredCommand(click.Command):
         }
 
     def in_sections(self, context: click.Context) -> dict[str, list[click.Parameter]]:
-        """In the order in which they are declared; --help is in the first section."""
+        """Group the options by section, in declaration order. `--help` goes in the first section."""
         found: dict[str, list[click.Parameter]] = {}
         *options, help_option = self.get_params(context)
         for option in options:
@@ -102,13 +105,13 @@ class ConfiguredCommand(click.Command):
         return found
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """In sections."""
+        """List the options by section."""
         for title, options in self.in_sections(ctx).items():
             with formatter.section(title):
                 formatter.write_dl([row for option in options if (row := option.get_help_record(ctx))])
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As click; a value that is refused is shown with the place that it is from."""
+        """Parse the arguments. If a value from a file or variable is invalid, name its source in the error."""
         ctx.meta[_ARGUMENTS] = list(args)
         try:
             return super().parse_args(ctx, args)
@@ -121,18 +124,21 @@ class ConfiguredCommand(click.Command):
 
 
 def variable_of(key: str) -> str:
-    """`THAIYYAL_DATA_DIR` of `data_dir`. By custom `THAIYYAL_HOME` is where a program is installed: it is not read."""
+    """Return a setting's environment variable, such as `THAIYYAL_DATA_DIR` for `data_dir`.
+
+    `home` is the exception, because by convention `THAIYYAL_HOME` would be an installation directory.
+    """
     return "THAIYYAL_HOME_REGION" if key == "home" else f"THAIYYAL_{key.upper()}"
 
 
 def arguments_of(context: click.Context) -> list[str]:
-    """What the command was called with."""
+    """Return the command's original arguments."""
     found: list[str] = context.meta[_ARGUMENTS]
     return list(found)
 
 
 def command_line_options(context: click.Context) -> tuple[tuple[str, tuple[str, ...]], ...]:
-    """What stood on the command line, each option with its value; () for a flag. Of a secret its name stands there."""
+    """Return each command-line option with its values, which are `()` for a flag. Secrets become placeholders."""
     known = {
         name: option
         for option in context.command.params
@@ -153,12 +159,12 @@ def command_line_options(context: click.Context) -> tuple[tuple[str, tuple[str, 
 
 
 def file_of(context: click.Context) -> ConfigFile | None:
-    """What was read, if anything was."""
+    """Return the configuration file that was loaded, if any."""
     return context.meta.get(_FILE)
 
 
 def settings_of(context: click.Context) -> Iterator[ResolvedSetting]:
-    """All of a parsed command, as they were written; secrets are hidden."""
+    """Yield the raw value and source of every setting of a parsed command, with secrets hidden."""
     command = context.command
     assert isinstance(command, ConfiguredCommand)
     given, _, _ = command.make_parser(context).parse_args(arguments_of(context))
@@ -168,12 +174,13 @@ def settings_of(context: click.Context) -> Iterator[ResolvedSetting]:
 
 
 def _display_value(option: click.Option, value: Any) -> Any:
-    """true or false, a text, a list of texts, or None."""
+    """Convert a value to a boolean, a string, a list of strings or None, hiding secrets."""
     if isinstance(value, tuple | list):
         return [_display_value(option, each) for each in value]
     if isinstance(value, bool):
         return value
-    if value == "" or not isinstance(value, str | int | float | Path):  # click has words of its own for none
+    # click has its own sentinels for unset values.
+    if value == "" or not isinstance(value, str | int | float | Path):
         return None
     return "(hidden)" if option.hide_input else _PASSWORD.sub("…", str(value))
 
@@ -191,7 +198,7 @@ def _origin(context: click.Context, option: click.Option) -> str:
 
 
 def precedence(context: click.Context, name: str) -> int:
-    """Of the parameter `name`: 0 a flag, 1 a variable, 2 the file, 3 nothing was said."""
+    """Return the source of a parameter's value: 0 for a flag, 1 for a variable, 2 for the file, 3 for the default."""
     order = (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT, ParameterSource.DEFAULT_MAP)
     source = context.get_parameter_source(name)
     return order.index(source) if source in order else len(order)

@@ -1,4 +1,4 @@
-"""The options of `start`, which are the settings of a node: how each is read, and what belongs together."""
+"""Declares, parses and cross-checks the options of `start`, which are the settings of a node."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def _slots(context: click.Context, parameter: click.Parameter, value: str) -> in
 
 
 def _resolve_slots(slots: int | None, least: int | None, most: int | None) -> tuple[int | None, int]:
-    """(slots at the start, the most that there may be later, 0: no more)."""
+    """Return the initial and the maximum number of slots. A maximum of 0 means that the number is fixed."""
     if least is None and most is None:
         return slots, 0
     context = click.get_current_context()
@@ -99,7 +99,7 @@ def _resources(context: click.Context, parameter: click.Parameter, values: tuple
 
 
 def read_resources(values: tuple[str, ...]) -> dict[str, int]:
-    """Of options such as `gpu=1,memory=12GiB`. Raises ValueError."""
+    """Parse option values such as `gpu=1,memory=12GiB`. Raises `ValueError` if one is invalid."""
     from node.language.policies import resources
 
     parsers = {resources.CPU: resources.parse_cpu, resources.MEMORY: resources.parse_memory}
@@ -122,7 +122,7 @@ def read_resources(values: tuple[str, ...]) -> dict[str, int]:
 def _language_settings(
     context: click.Context, parameter: click.Parameter, values: tuple[str, ...]
 ) -> dict[str, Any]:
-    """`max_variables=50`, `allowed_domains=["example.com"]`: JSON, or text where it is none."""
+    """Parse `--setting` values such as `max_variables=50`. Each value is JSON if it is valid, and otherwise text."""
     from node.language.steps.base import Settings
 
     config: dict[str, Any] = {}
@@ -144,7 +144,7 @@ def _language_settings(
 
 
 def _named_clients(path: Path | None) -> Any:
-    """Raises click.BadParameter with the place in the file; never shows a value."""
+    """Read the `--http-clients` file. Raises `click.BadParameter` with a location, but never with a value."""
     from node.worker.http_steps.clients_file import HttpClientsFileInvalid, read_named_clients
 
     if path is None:
@@ -156,7 +156,7 @@ def _named_clients(path: Path | None) -> Any:
 
 
 def _secret_stores(path: Path | None) -> Any:
-    """Raises click.BadParameter with the place in the file; never shows a value."""
+    """Read the `--secret-stores` file. Raises `click.BadParameter` with a location, but never with a value."""
     from node.worker.broker.secret_stores import SecretStoresInvalid, read_stores
 
     try:
@@ -189,14 +189,14 @@ def _runner_user(context: click.Context, option: click.Parameter, name: str | No
 
 
 def _master_keys(file: Path | None, command: str | None, *, needed: bool) -> Any:
-    """Raises exits.Stop; never shows a key."""
+    """Load the master keys. Raises `exits.Stop`, whose message never includes a key."""
     from node.identity.master_keys import VARIABLE, MasterKeyInvalid, read_master_keys
 
     try:
         keys = read_master_keys(file=file, command=command, environment=os.environ)
     except MasterKeyInvalid as error:
         raise exits.Stop(str(error), exits.USAGE) from None
-    os.environ.pop(VARIABLE, None)  # not for what this process starts
+    os.environ.pop(VARIABLE, None)  # Child processes must not inherit it.
     if keys is None and needed:
         raise exits.Stop(
             "--encrypt-payloads needs a master key: make one with `thaiyyal-node encryption new-key > master.key`, "
@@ -223,7 +223,7 @@ def _flow_limits(context: click.Context, option: click.Parameter, values: tuple[
 
 
 class StartOptionsCommand(ConfiguredCommand):
-    """With some fifty options."""
+    """The command class of `start`, which defines the help sections for its many options."""
 
     sections: ClassVar[Mapping[str, str]] = {
         "config": "The node",
@@ -412,7 +412,7 @@ class StartOptionsCommand(ConfiguredCommand):
     help="What is less than this is left out.",
 )
 def start_settings(**options: Any) -> None:
-    """The options of `start` as settings: reads and checks them, and starts nothing."""
+    """Parse and validate the options of `start`, without starting a node."""
 
 
 def node_settings(
@@ -448,7 +448,7 @@ def node_settings(
     audit_disk: int,
     **others: Any,
 ) -> NodeSettings:
-    """What the options of `start` stand for, checked together. Raises click.UsageError."""
+    """Validate the options of `start` together and build the node's settings. Raises `click.UsageError`."""
     from node.process.settings import NodeSettings
 
     slots, slots_max = _resolve_slots(slots, slots_min, slots_max)

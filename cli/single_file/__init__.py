@@ -1,10 +1,10 @@
-"""What runs only in the single file, which brings its own Python (ADR 0041). Read first: startup.py.
+"""Support for the single-file executable, which bundles its own Python (ADR 0041). Start with startup.py.
 
-    startup.py    at the start of each of its Pythons: the user's packages, certificates, the lock of what is in use
-    __main__.py   the command, after the launcher
-    packages.py   the folder that pip installs into, which is kept through updates
-    owners.py     who else could change a folder that code is run from
-    versions.py   unpacked versions: installing one for a service, removing those that nobody uses
+    startup.py    runs when its Python starts: user packages, CA certificates, and the in-use lock
+    __main__.py   the entry point that the launcher calls
+    packages.py   the folder that pip installs into, which survives updates
+    owners.py     checks that no other user can modify a folder that code runs from
+    versions.py   installs unpacked versions for a service, and removes unused ones
 
-The file is built by deploy/executable.py, and begins with deploy/launcher.sh.
+deploy/executable.py builds the file, which starts with deploy/launcher.sh.
 """

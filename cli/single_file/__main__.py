@@ -1,4 +1,4 @@
-"""`python -m cli.single_file CALLED ARGUMENT…`: the command, called as CALLED."""
+"""The launcher's entry point: `python -m cli.single_file CALLED ARGUMENT…`, where CALLED becomes `argv[0]`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from cli.single_file import owners, packages, versions
 
 
 def run(tree: Path) -> None:
-    """Put the folders in order, then the command."""
+    """Update the package folder, remove unused versions, and run the CLI."""
     from cli.main import main
 
     if sys.prefix != sys.base_prefix and not versions.is_installation(Path(sys.prefix)):
-        with contextlib.suppress(OSError):  # it may be read-only, and is of use as it is
+        with contextlib.suppress(OSError):  # A read-only folder is still usable.
             called = Path(sys.argv[0]).resolve()
             is_own = not owners.ownership_problem(called, may_be_in_tmp=False)
             packages.prepare(Path(sys.prefix), tree, command=called if is_own else None)

@@ -1,4 +1,7 @@
-"""Whoever can change a path, or a folder above it, could run code as this user. The launcher has the same rule."""
+"""Checks that no other user can modify a path or its parents, and so run code as this user.
+
+The launcher applies the same rule.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +13,12 @@ from pathlib import Path
 
 
 def ownership_problem(path: Path, *, may_be_in_tmp: bool = True) -> str:
-    """Who else can change this real path, as far as it exists; "" for nobody. Folders above it may be writable by the
-    user's private group, and sticky as /tmp is: there anybody can make it anew once it is gone."""
-    trusted = {os.geteuid(), 0, os.stat("/").st_uid}  # in a user namespace root has another number
+    """Describe how another user could modify the existing part of a resolved path, or return "" if none can.
+
+    Parent folders may be writable by the user's private group. With `may_be_in_tmp`, they may also be sticky, like
+    /tmp, where anyone can recreate the path after it is deleted.
+    """
+    trusted = {os.geteuid(), 0, os.stat("/").st_uid}  # Root has a different uid in a user namespace.
     for each in (path, *path.parents):
         if not each.exists():
             continue
@@ -29,7 +35,7 @@ def ownership_problem(path: Path, *, may_be_in_tmp: bool = True) -> str:
 
 
 def _has_private_group(status: os.stat_result) -> bool:
-    """Its group."""
+    """Return whether the file's group has the same name as its owner."""
     try:
         return pwd.getpwuid(status.st_uid).pw_name == grp.getgrgid(status.st_gid).gr_name
     except KeyError:

@@ -1,5 +1,7 @@
-"""The folder of the user's own packages. It is laid out as a virtual environment, whose Python is a script: that is
-written anew for each version, and so the scripts that pip has installed outlast an update.
+"""Manages the folder of user-installed packages.
+
+It has the layout of a virtual environment, but its `python` is a shell script that is rewritten for each version. The
+scripts that pip installs therefore keep working after an update.
 """
 
 from __future__ import annotations
@@ -16,7 +18,10 @@ _PYVENV_CFG: Final = "include-system-site-packages = false\nmade-by = thaiyyal-n
 
 
 def is_foreign(folder: Path) -> bool:
-    """Has it another Python, as a virtual environment has, or /usr/local? That must not be overwritten."""
+    """Return whether the folder belongs to another Python, such as a virtual environment or /usr/local.
+
+    Such a folder must not be overwritten.
+    """
     settings = folder / "pyvenv.cfg"
     if settings.exists():
         return settings.read_bytes() != _PYVENV_CFG.encode()
@@ -24,8 +29,10 @@ def is_foreign(folder: Path) -> bool:
 
 
 def prepare(folder: Path, tree: Path, *, command: Path | None) -> None:
-    """Let its Python be that of `tree`, or where that is gone, that of `command`. Writes only what differs, and
-    nothing into a foreign folder. Raises OSError."""
+    """Point the folder's `python` to the one in `tree`, with `command` as a fallback if that is removed.
+
+    Only changed files are written, and a foreign folder is left untouched. Raises `OSError`.
+    """
     if is_foreign(folder):
         return
     python, packages = shlex.quote(f"{tree}/bin/{PYTHON}"), shlex.quote(str(folder))
@@ -54,7 +61,7 @@ unset PYTHONHOME
 
 
 def write_if_changed(file: Path, text: str, mode: int) -> None:
-    """At once, unless it has this text already. Raises OSError."""
+    """Write a file atomically, unless it already has this text. Raises `OSError`."""
     content = os.fsencode(text)
     if file.exists() and file.read_bytes() == content:
         return
@@ -71,7 +78,7 @@ def write_if_changed(file: Path, text: str, mode: int) -> None:
 
 
 def stale_packages_warning(folder: Path, program: str) -> str:
-    """What to tell of packages that were asked for under another version of Python, and not under this one; or ""."""
+    """Return a warning about packages that the user installed only for another Python version, or ""."""
     here = _names(folder / "lib" / PYTHON)
     for other in sorted(folder.glob("lib/python3.*")):
         requested = [

@@ -1,7 +1,7 @@
-"""Runs at the start of every Python of the single file, by a .pth file: in nodes, runners, pip and the user's scripts.
-In a virtual environment that somebody has made of it, by `sitecustomize`.
+"""Runs whenever the bundled Python starts: in nodes, runners, pip and the user's scripts.
 
-Stands alone, as the module `_thaiyyal_startup`, and imports little: its time is part of every start.
+A .pth file imports it, or `sitecustomize` does in a virtual environment created from that Python. It is installed as
+the standalone module `_thaiyyal_startup`, and imports little because it adds to every start.
 """
 
 import fcntl
@@ -21,7 +21,7 @@ _locks: list[mmap.mmap | None] = []
 
 
 def run() -> None:
-    """`site` calls it more than once."""
+    """Set up the interpreter. Only the first call has an effect, because `site` calls this more than once."""
     if _locks:
         return
     tree = sys.base_prefix
@@ -41,51 +41,56 @@ def run() -> None:
 
 
 def lock_version(tree: str) -> mmap.mmap | None:
-    """A shared lock, which keeps other versions from removing this one. A mapping holds it: a descriptor could be
-    closed by a step, and would count against a runner's limit."""
+    """Take a shared lock that stops other versions from removing this one.
+
+    A memory mapping holds the lock, because a step could close a file descriptor, and it would count against a runner's
+    limit.
+    """
     try:
         with open(f"{tree}/lib/thaiyyal-node/in-use", "rb") as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
             if sys.version_info >= (3, 13):
                 return mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ, trackfd=False)
             return mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ)
-    except OSError:  # where nobody gets a lock, nothing is removed
+    except OSError:  # Where locking fails, versions are never removed either.
         return None
 
 
 def ca_bundle_path(tree: str, candidates: tuple[str, ...] = _SYSTEM_CA_BUNDLES) -> str:
-    """The file of the authorities that TLS trusts: the system's, or else Mozilla's."""
+    """Return the path of the system's CA bundle, or else of the bundled Mozilla one."""
     found = (path for path in candidates if os.path.isfile(path) and os.path.getsize(path))
     return next(found, f"{tree}/ssl/cacert.pem")
 
 
 def _activate_packages(packages: str, tree: str) -> None:
-    """As a virtual environment, so that pip installs there and leaves the rest alone; but behind the node's own."""
+    """Treat the package folder as a virtual environment, so that pip changes only that folder.
+
+    The node's own packages still take precedence on the import path.
+    """
     sys.prefix = sys.exec_prefix = packages
-    site.PREFIXES.append(packages)  # `site` goes through them after the tree's pyvenv.cfg, which has led here
+    # `site` reads these after the tree's pyvenv.cfg, which triggered this code.
+    site.PREFIXES.append(packages)
     if not _is_pip():
         return
     from urllib.parse import quote
 
-    sys.executable = (
-        f"{packages}/bin/python"  # for the first lines of scripts: the tree goes with its version
-    )
-    os.umask(os.umask(0) & 0o022)  # runners, and a service, may be another user
+    sys.executable = f"{packages}/bin/python"  # For shebang lines, which must outlive this version's tree.
+    os.umask(os.umask(0) & 0o022)  # Runners and services may run as another user.
     passes_on = sys.argv[0] == "-m" and any(each.partition("=")[0] == "--python" for each in sys.argv)
-    if passes_on or not installs_here(sys.argv[1:]):  # the pip that it starts knows whose Python that is
+    if passes_on or not installs_here(sys.argv[1:]):  # With --python, the child pip makes this decision.
         return
     locked = f"file://{quote(os.fsencode(tree))}/lib/thaiyyal-node/constraints.txt"
     os.environ["PIP_CONSTRAINT"] = f"{os.environ.get('PIP_CONSTRAINT', '')} {locked}".strip()
 
 
 def installs_here(arguments: list[str]) -> bool:
-    """Do these arguments of pip put packages beside the node's?"""
+    """Return whether these pip arguments install packages into the node's environment."""
     elsewhere = ("-t", "--target", "--prefix", "--root")
     return "install" in arguments and not any(each.partition("=")[0] in elsewhere for each in arguments)
 
 
 def _is_pip() -> bool:
-    """`python -m pip`, or what `pip --python` starts."""
+    """Return whether this process is `python -m pip`, or the child that `pip --python` starts."""
     if sys.argv[0] == "-m":
         return sys.orig_argv[-len(sys.argv)] in ("pip", "-mpip")
     return sys.argv[0].endswith("/__pip-runner__.py") and "--python" in " ".join(sys.argv)

@@ -1,7 +1,8 @@
-"""Unpacked versions, each in a folder that is named by its hash: in the cache, or in `versions` of an installation.
+"""Installs and removes unpacked versions of the single-file executable.
 
-Whoever adds or removes one holds `.lock` of the folder around them, as deploy/launcher.sh does. Whoever runs from one
-holds its `in-use`, shared (startup.py).
+Each version is a folder named by its hash, in the cache or in an installation's `versions`. Adding or removing one
+requires the `.lock` in the parent folder, which deploy/launcher.sh also takes. A process that runs a version holds a
+shared lock on its `in-use` file (startup.py).
 """
 
 from __future__ import annotations
@@ -21,30 +22,36 @@ from typing import Final
 from cli.single_file import packages
 
 UNUSED_S_MIN: Final = 3600
-"""Since its last start: one that is just starting has no lock yet, and two that take turns stay unpacked."""
+"""The minimum time since a version's last start before it is removed.
+
+This protects a version that is starting and has no lock yet, and keeps two alternating versions unpacked.
+"""
 _METADATA_DIR: Final = "lib/thaiyyal-node"
 _NAME: Final = re.compile(r"[0-9a-f]{32}")
-_WORK_DIR: Final = ".unpacking"  # whoever has the lock clears it
+_WORK_DIR: Final = ".unpacking"  # The lock holder clears it.
 _INSTALLED: Final = ".installed"
 
 
 def is_installation(folder: Path) -> bool:
-    """Made by `install`, which alone changes the versions and commands in it."""
+    """Return whether `install` created this folder. Only `install` changes its versions and commands."""
     return os.path.exists(folder / "versions" / _INSTALLED)
 
 
 def has_unrelated_files(folder: Path) -> bool:
-    """As ~/.local has: its `bin` would get a `python` and a `pip` that nobody has asked for."""
+    """Return whether a folder such as ~/.local is in other use, and should not get a `python` and a `pip`."""
     if not folder.exists() or is_installation(folder):
         return False
     return any(each.name not in ("versions", "lost+found") for each in folder.iterdir())
 
 
 def install(tree: Path, folder: Path) -> Path:
-    """Copy `tree` into `folder`, and turn its command to the copy, at once. Returns the command. Raises OSError."""
+    """Copy `tree` into `folder`, atomically point the command to the copy, and return the command's path.
+
+    Raises `OSError` on failure.
+    """
     versions, command = folder / "versions", folder / "bin" / "thaiyyal-node"
     copy, work = versions / tree.name, versions / _WORK_DIR
-    os.umask(0o022)  # for the user of the service
+    os.umask(0o022)  # The service's user must be able to read it.
     versions.mkdir(parents=True, exist_ok=True)
     with (versions / ".lock").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -66,13 +73,13 @@ THAIYYAL_PACKAGES={shlex.quote(str(folder))}
 . "$thaiyyal_tree/{_METADATA_DIR}/start.sh"
 """
         packages.write_if_changed(command, script, 0o755)
-    if copy.name not in before:  # else it is no update, and the version before is not known
+    if copy.name not in before:  # A reinstall does not reveal the previous version, which must be retained.
         remove_unused(versions, kept={copy.name, *before})
     return command
 
 
 def remove_unused(folder: Path, *, kept: Collection[str]) -> None:
-    """Those from which nothing runs, and which were not started lately. What cannot be done is left for later."""
+    """Remove the versions that are not running and were not started recently. Failures are left for a later run."""
     with contextlib.suppress(OSError):
         others = [tree for tree in folder.iterdir() if _NAME.fullmatch(tree.name) and tree.name not in kept]
         if not others and not (folder / _WORK_DIR).exists():
@@ -91,5 +98,6 @@ def _remove_if_unused(tree: Path) -> None:
         if started.exists() and time.time() - started.stat().st_mtime < UNUSED_S_MIN:
             return
         fcntl.flock(in_use, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        gone = tree.rename(tree.with_name(_WORK_DIR))  # so that no half of it is ever started
+        # Rename first, so that a half-deleted version is never started.
+        gone = tree.rename(tree.with_name(_WORK_DIR))
     shutil.rmtree(gone)

@@ -1,4 +1,4 @@
-"""Answers to the parameters of a template: from `-p`, and from the person at a terminal."""
+"""Collects the values of template parameters from `-p` options and from interactive prompts."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from thaiyyal.api.templates.calls import JsonObject
 
 
 def parameter_option(command: Command) -> Command:
-    """`-p`: the texts as they were typed, by name."""
+    """Add the `-p` option, which collects the unparsed values by parameter name."""
     return click.option(
         "--parameter",
         "-p",
@@ -54,17 +54,17 @@ def _pairs(context: click.Context, parameter: click.Parameter, values: Sequence[
 
 
 def can_prompt(*, yes: bool, as_json: bool) -> bool:
-    """Is somebody there, who has not said otherwise?"""
+    """Return whether stdin is a terminal and no option has disabled prompts."""
     return sys.stdin.isatty() and not yes and not as_json
 
 
 def parameters_in(template: JsonObject) -> list[TemplateParameter]:
-    """Of what a node has answered."""
+    """Return the parameters of a template in an API response."""
     return msgspec.convert(template["parameters"], list[TemplateParameter])
 
 
 def read_answers(parameters: list[TemplateParameter], typed: Mapping[str, str]) -> dict[str, Any]:
-    """Ends the command for one that does not fit."""
+    """Parse and validate the `-p` values. Exits the command if one is invalid."""
     by_name = {each.name: each for each in parameters}
     values = {
         name: parse_answer(by_name[name], text) if name in by_name else text for name, text in typed.items()
@@ -77,7 +77,10 @@ def read_answers(parameters: list[TemplateParameter], typed: Mapping[str, str]) 
 
 
 def prompt_for_answers(addresses: list[str], parameters: Sequence[TemplateParameter]) -> dict[str, Any]:
-    """One after the other. Who takes a default gives no answer: that place follows the template."""
+    """Prompt for each parameter in turn.
+
+    Accepting a default records no answer (except for connections), so that the value follows later template updates.
+    """
     answers = {}
     for each in parameters:
         value = _prompt_for_answer(each, _connections_for(addresses, each))
@@ -87,7 +90,7 @@ def prompt_for_answers(addresses: list[str], parameters: Sequence[TemplateParame
 
 
 def required_option_hint(parameter: TemplateParameter) -> str:
-    """What to type."""
+    """Return the `-p` option that the user has to add for a required parameter."""
     example = "" if parameter.example is msgspec.UNSET else f", such as {_format_value(parameter.example)}"
     return one_line(f"-p {parameter.name}=…  {parameter.title}{example}")
 

@@ -1,4 +1,4 @@
-"""`templates search` and `templates show`."""
+"""The `templates search` and `templates show` commands."""
 
 from __future__ import annotations
 
@@ -38,7 +38,10 @@ def search_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Find templates by words, the best first; without words, all."""
+    """Search for templates by keyword, or list them all.
+
+    The best matches come first.
+    """
     page = call_node(
         addresses,
         lambda client: client.templates.search(
@@ -83,7 +86,7 @@ def search_command(
 @node_option
 @json_option
 def show_command(name: str, file: str | None, addresses: list[str], as_json: bool) -> None:
-    """Show what a template does, asks and needs."""
+    """Show a template's description, parameters and requirements."""
     template = fetch_template(addresses, name)
     if file is not None:
         _print_file(template, file)
@@ -99,7 +102,7 @@ def show_command(name: str, file: str | None, addresses: list[str], as_json: boo
 
 
 def fetch_template(addresses: list[str], name: str) -> JsonObject:
-    """With its workflow, parameters and samples."""
+    """Fetch a template with its workflow, parameters and samples."""
     if not name or name.endswith("/") or name.count("/") > 1:
         raise click.UsageError(
             "a template is NAME or CATALOGUE/NAME; `thaiyyal-node templates search` lists them"
@@ -108,12 +111,12 @@ def fetch_template(addresses: list[str], name: str) -> JsonObject:
 
 
 def full_name(template: JsonObject) -> str:
-    """Which no other catalogue has."""
+    """Return `CATALOGUE/NAME`, which is unique across catalogues."""
     return f"{template['catalogue']}/{template['name']}"
 
 
 def short_name(template: JsonObject) -> str:
-    """As people type it."""
+    """Return the name that users type, which omits the catalogue for built-in templates."""
     return str(template["name"]) if template["catalogue"] == "built-in" else full_name(template)
 
 

@@ -1,8 +1,9 @@
-"""The wheels of the project's own step packages, which are on no index, put together from the sources that come with
-this program. That needs no build tool and no network, and the sources are far smaller than the wheels: these repeat
-what they share.
+"""Builds wheels of the first-party step packages from the sources that ship with this program.
 
-It reads of a pyproject.toml what those in packages/ have; a test holds the result against hatchling's.
+These packages are not on any index. Building them needs no build tool or network, and the sources are much smaller than
+the wheels, which each duplicate the shared code.
+
+Only the pyproject.toml settings that are used in packages/ are supported. A test compares the result with hatchling's.
 """
 
 from __future__ import annotations
@@ -19,14 +20,17 @@ from typing import Any, Final
 from node.features.templates.format.requirements import FIRST_PARTY_PREFIX
 
 _ROOT: Final = Path(__file__).parents[2]
-# In a wheel they lie here (pyproject.toml), in a checkout at the top.
+# The sources are next to this file in a wheel (see pyproject.toml), and at the top level in a checkout.
 _SOURCE_FOLDERS: Final = (Path(__file__).parent / "own_packages", _ROOT / "packages")
-_FIXED_TIMESTAMP: Final = (2020, 2, 2, 0, 0, 0)  # the same sources give the same bytes
+_FIXED_TIMESTAMP: Final = (2020, 2, 2, 0, 0, 0)  # makes the build reproducible
 _WHEEL: Final = "Wheel-Version: 1.0\nGenerator: thaiyyal-node\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
 
 
 def build_bundled_wheel(package: str, folder: Path) -> Path | None:
-    """`package`: NAME or NAME==VERSION. None: no such one comes with this program. Raises OSError."""
+    """Build the wheel of `NAME` or `NAME==VERSION` in `folder`, and return its path.
+
+    Returns None if that package does not ship with this program. Raises `OSError`.
+    """
     name, _, version = package.partition("==")
     files = (file for place in _SOURCE_FOLDERS for file in sorted(place.glob("*/pyproject.toml")))
     file = next((each for each in files if FIRST_PARTY_PREFIX + each.parent.name == name), None)

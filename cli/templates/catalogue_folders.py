@@ -1,4 +1,4 @@
-"""A catalogue in a folder of this machine: sealing it, and reading it to send it along."""
+"""Indexes and signs a template catalogue in a local folder, and reads it for upload."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _ATTRIBUTES: Final = "# catalogue.json has the hash of every file: Git must not 
 
 
 class CatalogueIndexResult(NamedTuple):
-    """`left_out`: why, by the names of folders that nodes will not take as templates."""
+    """The result of indexing a folder. `left_out` maps each folder that nodes will reject to the reason."""
 
     catalogue: CatalogueIndex
     templates: int
@@ -44,8 +44,11 @@ class CatalogueIndexResult(NamedTuple):
 def write_catalogue_index(
     folder: Path, *, private_key: Path | None = None, expires_s: float = EXPIRES_S
 ) -> CatalogueIndexResult:
-    """Write its index with the next number, and have `ssh-keygen` sign that. Without a key a former signature goes.
-    Ends the command where it cannot; index and signature are then as they were."""
+    """Write the catalogue's index with the next sequence number, and sign it with `ssh-keygen`.
+
+    Without a key, any previous signature is removed. A failure ends the command and leaves the index and signature
+    unchanged.
+    """
     with _exit_on_error(folder):
         files = dict(read_catalogue_files(folder))
         before = _read_existing_index(folder)
@@ -78,8 +81,10 @@ def write_catalogue_index(
 
 
 def files_to_send(folder: Path) -> dict[str, bytes]:
-    """Its index, its signature and what the index names; without one, all its templates. The node judges them. Ends the
-    command for what no catalogue may have."""
+    """Return the index, the signature and the indexed files, or all templates if there is no index.
+
+    The node validates them. Content that no catalogue may contain ends the command.
+    """
     with _exit_on_error(folder):
         files, index = dict(read_catalogue_files(folder)), _read_existing_index(folder)
         if index is None:
@@ -114,13 +119,16 @@ def _read_existing_index(folder: Path) -> CatalogueIndex | None:
         return None
     try:
         return read_index(read_file(folder, INDEX))
-    except CatalogueRefused as error:  # to begin again at 1 would be refused by all who have it
+    except CatalogueRefused as error:  # Existing subscribers would reject a restart at number 1.
         why = str(error).rpartition(": whoever")[0] or error
         raise CatalogueRefused(f"{why}; restore {INDEX}: the next number follows from it") from None
 
 
 def _sign(content: bytes, private_key: Path) -> bytes:
-    """`ssh-keygen` asks for a passphrase or a touch itself, and takes a `.pub` file for a key in the agent."""
+    """Return the SSH signature of `content`.
+
+    `ssh-keygen` does its own prompting for a passphrase or a touch, and accepts a `.pub` file for a key in the agent.
+    """
     program = shutil.which("ssh-keygen")
     if program is None:
         raise exits.Stop(
@@ -136,7 +144,7 @@ def _sign(content: bytes, private_key: Path) -> bytes:
 
 
 def _replace(path: Path, content: bytes) -> None:
-    """A web server never finds half of it, and no link is followed."""
+    """Replace a file atomically, so that a web server never serves part of it. Symlinks are not followed."""
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     with temporary.open("xb") as file:
         file.write(content)

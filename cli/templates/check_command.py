@@ -1,4 +1,4 @@
-"""`templates check`."""
+"""The `templates check` command."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ if TYPE_CHECKING:
 
 _SHOWN_MAX: Final = 200
 _HIDDEN_FILES_MAX: Final = 100
-_PART_CHARS: Final = 200_000  # of one call, whose body has to fit also when each character is an escape
+_PART_CHARS: Final = 200_000  # per request; the body must fit even if every character is escaped
 _PART_TEXTS: Final = 10_000
-_OVERLAP_CHARS: Final = 70_000  # more than a secret has
+_OVERLAP_CHARS: Final = 70_000  # longer than any secret
 _IGNORED_NAMES: Final = frozenset({".git", ".DS_Store", "__pycache__"})
 
 
@@ -44,11 +44,11 @@ _IGNORED_NAMES: Final = frozenset({".git", ".DS_Store", "__pycache__"})
 @node_option
 @json_option
 def check_command(folder: Path, vault: bool, addresses: list[str], as_json: bool) -> None:
-    """Say what keeps a template, or a whole catalogue, from being published. Needs no node.
+    """Check that a template or a catalogue is ready to publish.
 
-    Secrets, inner addresses, people's mail addresses, unused parameters, a missing licence, failing samples, branches
-    that no sample takes, an index that is out of date. Exit status 1 when there is any. A false alarm goes under
-    `allowed` in template.json.
+    Reports secrets, internal addresses, personal email addresses, unused parameters, a missing licence, failing
+    samples, branches that no sample covers, and an outdated index. Exits with status 1 if it finds any. To suppress a
+    false positive, add it to `allowed` in template.json. No node is needed.
     """
     require_detect_secrets()
     from node.features.templates.format.index import CatalogueRefused
@@ -88,14 +88,14 @@ def check_command(folder: Path, vault: bool, addresses: list[str], as_json: bool
 
 
 class NodeVaultScanner:
-    """That of a node, which tells where texts have its values. `passed_over`: those that it does not look for."""
+    """Searches texts for the values in a node's vault. `skipped` counts the secrets that it does not search for."""
 
     def __init__(self, addresses: list[str]) -> None:
         self._addresses = addresses
         self.skipped = 0
 
     def __call__(self, texts: Sequence[str]) -> dict[str, list[tuple[str, str]]]:
-        """See `Known`. Ends the command where the caller may not ask."""
+        """Implement `VaultScanner`. Exits the command if the caller lacks permission."""
         known: dict[str, list[tuple[str, str]]] = {}
         for batch in _batches(texts):
             response = self._find_secrets([part for _, part in batch])
@@ -111,7 +111,7 @@ class NodeVaultScanner:
         return known
 
     def report_skipped(self) -> None:
-        """What it has not looked for."""
+        """Print how many secrets and connections were not searched for."""
         if self.skipped:
             note(
                 f"not looked for: {self.skipped} secrets or connections that are linked, not yours to set, "
@@ -130,7 +130,7 @@ class NodeVaultScanner:
 
 
 def require_detect_secrets() -> None:
-    """Ends the command without them: nothing passes unseen."""
+    """Exit the command if detect-secrets is not installed, so that no template passes unscanned."""
     if find_spec("detect_secrets") is None:
         how = "thaiyyal-node python -m pip install 'thaiyyal-node[publish]'"
         raise exits.Stop(
@@ -139,12 +139,12 @@ def require_detect_secrets() -> None:
 
 
 def is_node_named() -> bool:
-    """On the command line; the environment of a catalogue's CI may name one for other things."""
+    """Return whether `--node` is on the command line. A CI environment may set a node for other purposes."""
     return click.get_current_context().get_parameter_source("addresses") is ParameterSource.COMMANDLINE
 
 
 def run_sample_quietly(workflow: Tree, sample: Tree) -> SampleVerdict:
-    """In this process, and silently: a `log` step may say a secret. Raises LoadError."""
+    """Run a sample in this process with step logs disabled, as they may contain secrets. Raises `LoadError`."""
     from node.features.editor.test_runs.sample_runs.local import run_sample
 
     logger = logging.getLogger("workflow.step")
@@ -156,7 +156,7 @@ def run_sample_quietly(workflow: Tree, sample: Tree) -> SampleVerdict:
 
 
 def print_findings(root: Path, findings: Sequence[TemplateFinding]) -> None:
-    """A line each, as editors and CI read them."""
+    """Print one `file:line: message` line per finding, which editors and CI systems can parse."""
     for each in findings[:_SHOWN_MAX]:
         text = f"allowed: {each.message} ({each.allowed})" if each.allowed else each.message
         click.echo(one_line(f"{root / each.file}:{each.line}: {each.place}{': ' * bool(each.place)}{text}"))
@@ -165,8 +165,10 @@ def print_findings(root: Path, findings: Sequence[TemplateFinding]) -> None:
 
 
 def hidden_files(template: Path) -> dict[str, bytes]:
-    """Those whose names begin with a dot, such as `.env`: no node takes them, but Git and a web server hand them on.
-    Raises CatalogueRefused, OSError."""
+    """Return the template's dotfiles, such as `.env`.
+
+    Nodes ignore them, but Git and web servers would still publish them. Raises `CatalogueRefused` or `OSError`.
+    """
     from node.features.templates.folder import read_file
     from node.features.templates.format.index import CatalogueRefused
 
@@ -210,7 +212,7 @@ def _read_catalogue_folder(folder: Path) -> tuple[dict[str, dict[str, bytes]], l
 
 
 def _index_problems(folder: Path, digests: Mapping[str, str]) -> Iterator[tuple[int, str, str]]:
-    """(line, place, message)."""
+    """Yield (line, key, message) for each way in which the index is invalid or out of date."""
     from node.features.templates.folder import read_file
     from node.features.templates.format.index import INDEX, CatalogueRefused, check_not_expired, read_index
     from node.features.templates.format.publishing.fragments import extract_fragments
@@ -236,7 +238,7 @@ def _index_problems(folder: Path, digests: Mapping[str, str]) -> Iterator[tuple[
 
 
 def _batches(texts: Sequence[str]) -> Iterator[list[tuple[str, str]]]:
-    """(text, a part of it)."""
+    """Split the texts into overlapping parts, and yield request-sized batches of (text, part)."""
     batch: list[tuple[str, str]] = []
     size = 0
     for text in texts:

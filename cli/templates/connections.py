@@ -1,4 +1,4 @@
-"""A new connection, asked for at a terminal and tested before it is kept."""
+"""Creates a connection interactively, and tests it before saving it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from thaiyyal.client import ApiError
 
 
 def prompt_new_connection(addresses: list[str], name: str, type_name: str) -> None:
-    """Unless the person gives up, or no package has the type."""
+    """Prompt for a connection and save it, unless the user cancels or no package provides the type."""
     types = call_node(addresses, lambda client: client.connections.types())
     type = next((each for each in types if each.name == type_name), None)
     if type is None or not click.confirm(
@@ -40,7 +40,7 @@ def prompt_new_connection(addresses: list[str], name: str, type_name: str) -> No
 
 
 def _check_and_save(addresses: list[str], name: str, type: ConnectionType, fields: Mapping[str, Any]) -> bool:
-    """False: its fields are to be asked for again."""
+    """Test the connection and save it unless the user declines. Return False to prompt for the fields again."""
     found = call_node(addresses, lambda client: client.connections.test(name, fields, type=type.name))
     failed = [each for each in found.nodes if not each.ok]
     for each in failed or found.nodes[:1]:
@@ -101,7 +101,10 @@ def _label(name: str, schema: Mapping[str, Any], fields: Mapping[str, Any]) -> s
 
 
 def _parse_field(type: ConnectionType, name: str, text: str, *, secret: bool) -> dict[str, Any]:
-    """A password may begin with an at-sign. Raises click.UsageError."""
+    """Parse one field value. Raises `click.UsageError`.
+
+    A password may start with `@`, so a secret is read as `@FILE` only if that file exists.
+    """
     if secret and not (text.startswith("@") and os.path.isfile(text[1:])):
         if text.startswith("-----BEGIN"):
             raise click.UsageError("a key has several lines: give it as @FILE")

@@ -1,4 +1,4 @@
-"""What a workflow needs and the cluster lacks: made with the person at a terminal, or told."""
+"""Sets up the requirements of a workflow that the cluster is missing, or explains how to do so."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from thaiyyal.client import ApiError
 def install_missing_packages(
     addresses: list[str], template: JsonObject, missing: Sequence[JsonObject], *, interactive: bool, add: bool
 ) -> bool:
-    """Whether none lacks afterwards. `add`: without being asked."""
+    """Offer to add the missing packages, and return whether none is missing afterwards. `add` skips the prompt."""
     names = [each["name"] for each in missing if each["kind"] == "package"]
     if not names:
         return True
@@ -40,7 +40,10 @@ def install_missing_packages(
 
 
 def prompt_for_missing(addresses: list[str], missing: Sequence[JsonObject]) -> None:
-    """Connections and secrets. One that is refused goes on lacking, and the answers so far are not lost."""
+    """Prompt for the missing connections and secrets.
+
+    If the node rejects one, it stays missing and the command continues, so earlier answers are not lost.
+    """
     connections = [each for each in missing if each["kind"] == "connection"]
     existing = (
         {each.name for each in call_node(addresses, lambda client: client.connections.list())}
@@ -67,7 +70,10 @@ def _continue_on_api_error() -> Iterator[None]:
 
 
 def secrets_notice(plan: JsonObject) -> str:
-    """A secret that is there already is asked for nowhere. "": it reads none."""
+    """Return a line that lists the secrets which the workflow reads, or "" if there are none.
+
+    Existing secrets cause no prompt, so the user would not otherwise learn that they are used.
+    """
     names = plan["needs"]["secrets"]
     return (
         one_line(f"{plan['id']} reads the secret{'s' * (len(names) > 1)} {', '.join(names)}") if names else ""
@@ -81,7 +87,7 @@ async def _save_secret(name: str, value: str, client: Client) -> None:
 def missing_requirement_lines(
     addresses: list[str], template: JsonObject, missing: Sequence[JsonObject]
 ) -> list[str]:
-    """Each with what mends it."""
+    """Return lines that describe the missing requirements and how to fix each."""
     lines = [f"- {each['why']}; {_advice(template, each)}" for each in missing if each["kind"] != "package"]
     if packages := ", ".join(each["name"] for each in missing if each["kind"] == "package"):
         advice = (

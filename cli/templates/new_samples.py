@@ -1,4 +1,4 @@
-"""The samples that `templates publish` adds: of executions and their children, and from files."""
+"""Collects the samples that `templates publish` adds, from executions, their children, and files."""
 
 from __future__ import annotations
 
@@ -32,12 +32,14 @@ from thaiyyal.files import to_json
 _Classes = Mapping[str, Sequence[str]]
 
 children_max: Final = 20
-"""Of one execution; later ones are not looked at. One becomes a sample only if it takes a way that none has."""
+"""The limit on child executions that are examined per execution.
+
+A child becomes a sample only if it takes a path that no other new sample takes.
+"""
 
 
 class SampleCollector:
-    """Puts them into the drafts, which are by the ids of their workflows. Its methods end the command where it cannot
-    go on."""
+    """Adds samples to the drafts, which are keyed by workflow ID. Its methods exit the command on errors."""
 
     def __init__(self, options: PublishOptions, drafts: Mapping[str, TemplateDraft]) -> None:
         self._options, self._drafts = options, drafts
@@ -50,7 +52,7 @@ class SampleCollector:
         self._covered_paths: set[tuple[Any, ...]] = set()
 
     def add_to(self, draft: TemplateDraft) -> None:
-        """All that the options name."""
+        """Add the samples that `--sample` and `--execution` name."""
         for path in self._options.samples:
             name = slug_of(path.stem) or "sample"
             draft.samples[name] = self._apply_overrides(name, read_sample_file(str(path)), {})
@@ -102,7 +104,10 @@ class SampleCollector:
                 self._add_from_execution(called, child, "")
 
     def _withhold_classified(self, draft: TemplateDraft, recorded: Tree) -> dict[str, str]:
-        """Masks by their places. An execution from before the marks of its workflow has those values unsealed."""
+        """Remove classified values from the sample, and return the mask for each withheld path.
+
+        An execution that predates its workflow's classification has those values unencrypted.
+        """
         sample, withheld = recorded["sample"], {each["place"]: each["mask"] for each in recorded["withheld"]}
         for inputs, results in self._classifications(draft, recorded["workflow_id"]):
             classified = {f"inputs.{name}": inputs.get(name) or inputs.get("*") for name in sample["inputs"]}
@@ -115,14 +120,17 @@ class SampleCollector:
         return withheld
 
     def _classifications(self, draft: TemplateDraft, id: str) -> Iterator[tuple[_Classes, _Classes]]:
-        """(of inputs, of results): by what is published, which may be a file, and by what is registered."""
-        with suppress(LoadError):  # the check tells
+        """Yield the data classes of (inputs, results), for the workflow being published and the registered one.
+
+        They can differ, because the published workflow may come from a file.
+        """
+        with suppress(LoadError):  # the template check reports it
             own = classified_flow_of(load_with_placeholders(draft.workflow).plan, None)
             yield own.inputs, own.results
         try:
             flow = call_node(self._options.addresses, lambda client: client.marks.way(id))
         except ApiError as refusal:
-            if refusal.status not in (400, 404, 422):  # else it is not registered
+            if refusal.status not in (400, 404, 422):  # these mean that it is not registered
                 raise
             return
         yield flow.inputs, {step.id: step.classes for step in flow.steps}
@@ -147,7 +155,7 @@ class SampleCollector:
 
 
 def value_lines(draft: TemplateDraft) -> Iterator[str]:
-    """Every value of its new samples, whole, at the place by which `--set` names it."""
+    """Yield every value of the draft's new samples in full, with the path that `--set` uses for it."""
     for name, sample in draft.samples.items():
         yield f"{draft.name}/samples/{name}.json"
         for path, value in leaves(sample) if sample else ():
@@ -161,12 +169,12 @@ def value_lines(draft: TemplateDraft) -> Iterator[str]:
 
 
 def to_plain_json(value: Any) -> Any:
-    """As JSON has it: a file is an object."""
+    """Convert a value to plain JSON data, in which a file is an object."""
     return json.loads(to_json(value))
 
 
 def _has_visible_data(value: Any) -> bool:
-    """Has it more than what is left where all is withheld?"""
+    """Return whether the value has more than nulls and error codes, which remain after withholding."""
     return any(each is not None and path[-2:] != ("$error", "code") for path, each in leaves(value))
 
 
@@ -183,13 +191,16 @@ def _path_signature(draft: TemplateDraft, recorded: Tree) -> tuple[Any, ...]:
 
 
 def _compute_expectation(draft: TemplateDraft, sample: Tree, recorded: Tree) -> Tree:
-    """What a trial gives, since values were replaced; which has to go the way of the execution."""
+    """Compute the sample's expectation from test runs, because some of its values were replaced.
+
+    Adds a note to the draft if the test run takes a different path than the execution.
+    """
     try:
         first, second = run_sample_quietly(draft.workflow, sample), run_sample_quietly(draft.workflow, sample)
     except LoadError:
-        return {}  # the check tells
+        return {}  # the template check reports it
     if first.status != recorded["status"] and first.error is not None:
-        return {}  # the same
+        return {}  # the template check reports it
     ran = {run.id for run in first.steps}
     if first.status != recorded["status"] or (
         first.steps_total == len(first.steps) and ran != set(recorded["steps"])

@@ -1,4 +1,4 @@
-"""What `workflows list`, `workflows show` and `doctor` say of the templates that workflows are made from."""
+"""The template origin details that `workflows list`, `workflows show` and `doctor` print."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from thaiyyal.client import ApiError, Client
 
 
 async def gather(client: Client) -> Sequence[JsonObject]:
-    """Who may not see them, or asks a node of an earlier release, is told nothing."""
+    """Return the origins of all workflows, or none if the caller lacks permission or the node is too old."""
     with suppress(ApiError):
         return await client.templates.origins()
     return ()
 
 
 async def origin_lines(client: Client, workflow_id: str, payload: Any) -> list[str]:
-    """Of one workflow; none if it is made from no template."""
+    """Return the lines that describe a workflow's template, or none if it was not created from one."""
     if isinstance(payload, dict) and "_template" in payload:
         with suppress(ApiError):
             return [one_line(state_text(await client.templates.origin(workflow_id)))]
@@ -28,7 +28,7 @@ async def origin_lines(client: Client, workflow_id: str, payload: Any) -> list[s
 
 
 def state_text(status: JsonObject) -> str:
-    """Follows `ID is`."""
+    """Describe a workflow's template and its state, as a phrase that follows "ID is"."""
     origin = status["origin"]
     text = f"made from {origin['catalogue']}/{origin['name']} {origin['version']}"
     match status["state"]:
@@ -42,7 +42,7 @@ def state_text(status: JsonObject) -> str:
 
 
 def findings(statuses: Sequence[JsonObject]) -> list[HealthFinding]:
-    """One, if a template of a workflow is withdrawn."""
+    """Return one `doctor` warning if the template of any workflow has been withdrawn."""
     withdrawn = [each for each in statuses if each["state"] == "withdrawn"]
     if not withdrawn:
         return []

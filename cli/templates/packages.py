@@ -1,7 +1,7 @@
-"""The packages that a template needs, and `templates add-packages`.
+"""Installs the packages that a template needs, and defines `templates add-packages`.
 
-The project's own come with this program, others from `packages/` of the catalogue. No index is asked for the package
-itself: its name is only read from a step's type, and whatever has that name there may be a stranger's.
+First-party packages ship with this program; others come from the catalogue's `packages/` folder. The package itself is
+never fetched from an index, because its name is only inferred from a step type and could belong to anyone there.
 """
 
 from __future__ import annotations
@@ -37,9 +37,10 @@ _PACKAGE: Final = re.compile(r"[a-z0-9][a-z0-9-]*(==[0-9][0-9A-Za-z.!+_-]*)?")
 @change_request_options
 @node_option
 def add_packages_command(name: str, addresses: list[str]) -> None:
-    """Add the packages that a template needs, and the cluster lacks. For admins of the cluster.
+    """Add the missing packages that a template needs.
 
-    A package is code that sees the connections of every tenant that uses it: add only what you trust.
+    Requires a cluster admin. A package is code that can read the connections of every tenant that uses it, so add only
+    packages that you trust.
     """
     template = fetch_template(addresses, name)
     pins = [each.pin for each in call_node(addresses, lambda client: client.packages.list())]
@@ -51,12 +52,12 @@ def add_packages_command(name: str, addresses: list[str]) -> None:
 
 
 def is_cluster_admin(addresses: list[str]) -> bool:
-    """By the caller's role and rules."""
+    """Return whether the caller's role and policies grant `cluster:admin`."""
     return "cluster:admin" in call_node(addresses, lambda client: client.access.whoami())["permissions"]
 
 
 def describe_package_source(template: JsonObject, package: str) -> str:
-    """For whoever decides to add it."""
+    """Return the package name with its source and signer, so that the user can decide whether to trust it."""
     if package.startswith(FIRST_PARTY_PREFIX):
         return f"{package} (comes with this program)"
     signer = template["signer"]
@@ -65,7 +66,7 @@ def describe_package_source(template: JsonObject, package: str) -> str:
 
 
 def add_packages_hint(addresses: list[str], template: JsonObject) -> str:
-    """For who may not. The catalogue may be only their tenant's."""
+    """Return the command for an admin to run. It names the tenant if the catalogue may be private to it."""
     tenant = call_node(addresses, lambda client: client.access.whoami())["tenant"]
     is_seen = template["catalogue"] == "built-in" or tenant == "default"
     where = "" if is_seen else f"THAIYYAL_TENANT={shlex.quote(tenant)} "
@@ -73,7 +74,7 @@ def add_packages_hint(addresses: list[str], template: JsonObject) -> str:
 
 
 def add_packages(addresses: list[str], template: JsonObject, packages: Sequence[str]) -> None:
-    """Each is NAME or NAME==VERSION. Ends the command for one that is not to be had."""
+    """Add each `NAME` or `NAME==VERSION` to the cluster. Exits the command if one is unavailable."""
     for package in packages:
         if not _PACKAGE.fullmatch(package):
             text = (
@@ -94,9 +95,8 @@ def add_packages(addresses: list[str], template: JsonObject, packages: Sequence[
                 note(one_line(f"adding {describe_package_source(template, package)}"))
                 folder = Path(tempfile.mkdtemp(dir=scratch))
                 lock = call_node(addresses, partial(_download, template["catalogue"], package, folder))
-                requirement = (
-                    package if "==" in package else f"{package}>=0"
-                )  # a bare name may be a folder here
+                # a bare name could be mistaken for a local folder
+                requirement = package if "==" in package else f"{package}>=0"
                 added = add_package(addresses, requirement, folders=[folder], lock=lock, no_index=True)
             note(f"{added.pin} is added")
             for node, reason in added.lacking.items():
@@ -104,7 +104,7 @@ def add_packages(addresses: list[str], template: JsonObject, packages: Sequence[
 
 
 async def _download(catalogue: str, package: str, folder: Path, client: Client) -> Path | None:
-    """Its wheels and those of its libraries, into the folder; gives their lock."""
+    """Download the wheels of a package and its dependencies into `folder`, and return the lock file, if any."""
     from cli.integrations.package_index import read_lock
 
     name = package.partition("==")[0]

@@ -1,5 +1,4 @@
-"""One run of `templates publish`: drafts of a workflow and those that it calls, which are checked, shown and
-written."""
+"""Implements `templates publish`: drafts a workflow and those it calls, then checks, shows and writes them."""
 
 from __future__ import annotations
 
@@ -40,18 +39,19 @@ _PARAMETER: Final = re.compile(r"[a-z][a-z0-9_-]{0,63}")
 
 
 class TemplatePublisher:
-    """Its methods end the command where it cannot go on; the folder is then as it was."""
+    """One run of `templates publish`. On errors its methods exit the command and leave the folder unchanged."""
 
     def __init__(self, options: PublishOptions) -> None:
         self._options = options
-        self._drafts: dict[str, TemplateDraft] = {}  # by the ids of their workflows, the named one first
-        # `use` gives parameters of one name the same answer, so a value has one name in all drafts, and no other has.
+        self._drafts: dict[str, TemplateDraft] = {}  # by workflow ID, the main one first
+        # `use` gives the same answer to all parameters with the same name. So each value gets one name across all
+        # drafts, and no other value gets that name.
         self._names: dict[tuple[str, str], str | None] = {}
         self._proposed: list[str] = []
         self._lines: list[str] = []
 
     def publish(self, source: str, *, is_file: bool) -> None:
-        """`source`: a file, or a registered workflow."""
+        """Publish `source`, which is a file or the ID of a registered workflow."""
         options = self._options
         if is_file:
             tree = read_workflow_file(source).value
@@ -94,7 +94,7 @@ class TemplatePublisher:
         return definition
 
     def _create_draft(self, id: str, tree: Tree, name: str, schedule: Tree | None = None) -> TemplateDraft:
-        """And those of what it calls."""
+        """Create the draft of a workflow, and the drafts of all workflows that it calls."""
         folder = self._options.folder
         if (
             not NAME.fullmatch(name)
@@ -123,7 +123,7 @@ class TemplatePublisher:
         for call in calls:
             data = steps[call.step]["data"]
             data["workflow_id"] = self._include_called(call.workflow_id, call.pin)
-            data.pop("version", None)  # numbers and labels are this cluster's
+            data.pop("version", None)  # version numbers and labels are specific to this cluster
         for step in steps.keys() - {call.step for call in calls}:
             if steps[step].get("type") == "sub_workflow" and "workflow_id" in (steps[step].get("data") or ()):
                 draft.notes.append(f"{step} computes which workflow it calls: publish those yourself")
@@ -134,7 +134,7 @@ class TemplatePublisher:
         return draft
 
     def _include_called(self, id: str, pin: VersionPin) -> str:
-        """The name of its template."""
+        """Make sure that a called workflow has a template, and return the template's name."""
         if id in self._drafts:
             return self._drafts[id].name
         name, why = slug_of(id), "no node is asked (--node)"
@@ -176,7 +176,7 @@ class TemplatePublisher:
             )
 
     def _choose_name(self, draft: TemplateDraft, proposal: ParameterProposal) -> str | None:
-        """None: it is declined."""
+        """Return the parameter name for a proposal, or None if the user declines it."""
         options, taken = self._options, {name for each in self._drafts.values() for name in each.parameters}
         base_name = (
             slug_of(proposal.suggested_name, between="_").replace("-", "_").lstrip("0123456789_")
@@ -216,7 +216,10 @@ class TemplatePublisher:
             draft.metadata["licence"] = draft.metadata.get("licence") or main.metadata.get("licence", "")
 
     def _finalize(self, draft: TemplateDraft, *, is_main: bool) -> dict[str, bytes]:
-        """One that is only called keeps its version unless it changes."""
+        """Set the draft's allowlist and version, and return its files.
+
+        The template of a called workflow gets a new version only if it has changed.
+        """
         options, ids = self._options, {str(step.get("id")) for step in steps_in(draft.workflow)}
         files = draft.files() if options.allow else {}
         texts = [
@@ -273,7 +276,7 @@ class TemplatePublisher:
             print_findings(self._options.folder, findings)
 
     def _overwrite_warnings(self, files: Mapping[str, dict[str, bytes]]) -> Iterator[str]:
-        """Told before the question."""
+        """Yield warnings about overwritten files and a lost signature, to show before the confirmation prompt."""
         folder = self._options.folder
         for draft in self._drafts.values():
             for path, content in sorted(draft.existing_files.items()):
@@ -343,7 +346,7 @@ def _describe_proposal(proposal: ParameterProposal) -> str:
 
 
 def _has_secret(findings: Sequence[TemplateFinding]) -> bool:
-    """Then no value is shown: others may be computed from it."""
+    """Return whether a secret was found. If so, no values are shown, because they may be derived from it."""
     return any(each.kind == "secret" and not each.allowed for each in findings)
 
 
@@ -374,7 +377,7 @@ def _exit_on_error(folder: Path) -> Iterator[None]:
 
 @contextmanager
 def _rollback_on_failure() -> Iterator[Callable[[Path, bytes], None]]:
-    """Gives a function that writes a file, with its folders."""
+    """Yield a function that writes a file and creates its folders. All writes are undone if the block raises."""
     before: dict[Path, bytes | None] = {}
     made: list[Path] = []
 

@@ -1,4 +1,4 @@
-"""`templates publish`. `publication.py` has the work, and is loaded when it is asked for."""
+"""The `templates publish` command. The work is in `publication.py`, which is imported on demand."""
 
 from __future__ import annotations
 
@@ -96,11 +96,14 @@ def _parse_argument_pairs(
 @node_option
 @json_option
 def publish_command(workflow: str, vault: bool | None, **options: Any) -> None:
-    """Make a template of a registered workflow or a file, in the folder of a catalogue, and seal that.
+    """Publish a workflow as a template in a catalogue folder.
 
-    Connections, addresses and names of files and queues become parameters. Workflows that it calls come along. What
-    `templates check` refuses is not written (exit status 1). Publishing again raises the version, and keeps README,
-    parameters and samples. Options that name one thing may be repeated.
+    WORKFLOW is a registered workflow or a file. Connections, addresses, file names and queue names become parameters.
+    Workflows that it calls are published too, and the catalogue's index is updated. If `templates check` would fail,
+    nothing is written and the exit status is 1.
+
+    Publishing again increments the version and preserves the README, parameters and samples. Options that name a single
+    item may be repeated.
     """
     require_detect_secrets()
     from cli.templates.publication import TemplatePublisher

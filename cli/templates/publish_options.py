@@ -1,4 +1,4 @@
-"""What the options of `templates publish` say."""
+"""The options of `templates publish`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 @dataclass(frozen=True, slots=True)
 class PublishOptions:
-    """`has_node`: one is to be asked. `asks`: somebody is there to be asked."""
+    """The parsed options. `has_node` means that a node is used, and `asks` that prompts are allowed."""
 
     folder: Path
     name: str | None

@@ -1,4 +1,4 @@
-"""What `use` and `update` end with: a file, a schedule, and what to do next."""
+"""The output of `templates use` and `templates update`: a workflow file, a schedule, and next steps."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ from thaiyyal.files import to_json
 
 
 def write_workflow(path: Path, workflow: Any) -> None:
-    """JSON or YAML, by its name. What a file there has alike keeps its layout. Ends the command where it cannot."""
+    """Write the workflow as JSON or YAML, depending on the file name.
+
+    Unchanged parts of an existing file retain their formatting. Exits the command on failure.
+    """
     tree = payload_tree(workflow)
     model = read_bytes(str(path), file_bytes_max) if path.is_file() else b""
     before = text_of(str(path), model).replace("\r\n", "\n") if model else ""
@@ -35,24 +38,24 @@ def write_workflow(path: Path, workflow: Any) -> None:
     else:
         try:
             text = format_json_like(tree, before)
-        except ValueError:  # it is new, or was no JSON
+        except ValueError:  # the file is new, or was not JSON
             text = as_json(tree, "  ") + "\n"
     write_preserving_encoding(path, text, model)
 
 
 def schedule_line(workflow_id: str, schedule: JsonObject) -> str:
-    """The command that makes it."""
+    """Return the shell command that creates the schedule."""
     text = shlex.quote(to_json(schedule, ascii_only=True))
     return f"printf %s {text} | thaiyyal-node schedules put {shlex.quote(workflow_id)} -"
 
 
 def register_line(path: Path, workflow_id: str) -> str:
-    """The command that registers a file that was written."""
+    """Return the shell command that registers the workflow file."""
     return one_line(f"thaiyyal-node workflows register {shlex.join([str(path), '--id', workflow_id])}")
 
 
 def print_run_hint(registered: JsonObject, workflow: Any) -> None:
-    """With the inputs that it cannot do without."""
+    """Print the command that runs the workflow, including its required inputs."""
     id, version = registered["id"], registered["version"]
     for text in registered.get("warnings", ()):
         note(one_line(f"warning: {text}"))

@@ -1,4 +1,4 @@
-"""`templates try`."""
+"""The `templates try` command."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ def try_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Run a template on its samples; nothing is sent anywhere.
+    """Run a template on its samples, without sending anything.
 
-    It needs neither connections nor packages. Exit status 1 when a result is not what a sample expects.
+    No connections or packages are needed. Exits with status 1 if a result differs from what a sample expects.
     """
     template = fetch_template(addresses, name)
     answers = read_answers(parameters_in(template), typed)
@@ -69,7 +69,7 @@ def run_template_sample(
     *,
     asks_others: bool = True,
 ) -> JsonObject:
-    """To its end."""
+    """Run the template on one sample, wait for the run to end, and return its verdict."""
     name = full_name(template)
     try:
         return call_node(
@@ -88,7 +88,7 @@ def run_template_sample(
 
 
 def outcome_lines(outcome: JsonObject, *, steps: bool = False) -> Iterator[str]:
-    """For people."""
+    """Yield a human-readable summary of a verdict."""
     error = outcome["error"]
     ending = (
         f"fails with {error['code']}" if error else f"gives {value_text(outcome['final_output'], width=200)}"

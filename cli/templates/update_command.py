@@ -1,4 +1,4 @@
-"""`templates update`."""
+"""The `templates update` command."""
 
 from __future__ import annotations
 
@@ -85,10 +85,10 @@ def update_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Bring what its template has changed into a workflow, and keep your own changes.
+    """Update a workflow from its template, preserving your edits.
 
-    Where both have changed one field, you choose. -p changes an answer. Without ID: the workflows that are made from
-    templates, and which have a newer one.
+    If you and the template changed the same field, you choose which side wins. Use -p to change a parameter value.
+    Without ID, lists the workflows that were created from templates and shows which can be updated.
     """
     if workflow_id is None:
         _list_origins(addresses, as_json=as_json)
@@ -140,7 +140,7 @@ def update_command(
 
 
 class _UpdateSession:
-    """Of one workflow. `plan`: what the node would make, with all that is said so far."""
+    """The update of one workflow. `plan` is the node's dry-run result for the answers and choices so far."""
 
     def __init__(
         self, options: UseOptions, id: str, template: JsonObject, request: TemplateUpdateOptions
@@ -169,7 +169,7 @@ class _UpdateSession:
             raise
 
     def prompt_for_unresolved(self) -> None:
-        """New parameters, and conflicts; a choice may bring further ones."""
+        """Prompt for new parameters and unresolved conflicts. A choice may cause further conflicts."""
         new = {*(each["name"] for each in self.plan["added"]), *self.plan["unanswered"]} - self._request[
             "answers"
         ].keys()
@@ -187,7 +187,7 @@ class _UpdateSession:
             self.plan = self._call(TemplateUpdateOptions(dry_run=True))
 
     def check(self, *, despite_samples: bool) -> None:
-        """Ends the command while something is open."""
+        """Exit the command if answers or choices are missing, or if a sample fails."""
         plan, parameters = self.plan, parameters_in(self._template)
         lines = [
             f"- an answer: {required_option_hint(each)}"
@@ -208,7 +208,7 @@ class _UpdateSession:
             )
 
     def set_up_requirements(self, typed: dict[str, str]) -> None:
-        """What the new version needs. `typed`: for the workflows that it calls."""
+        """Set up the new version's missing requirements. `typed` holds `-p` values for the called workflows."""
         options, template, missing = self._options, self._template, self.plan["lacks"]
         if not missing:
             return
@@ -232,13 +232,13 @@ class _UpdateSession:
             raise exits.Stop("\n".join(lines), exits.NOT_OK)
 
     def register(self, more: TemplateUpdateOptions) -> JsonObject:
-        """Only in the place of the version that was shown."""
+        """Register the update, provided that the workflow is still at the version that was shown."""
         fixed = TemplateUpdateOptions(if_version=self._version, despite_lacks=self._options.despite_lacks)
         return {**self.plan, **self._call(more | fixed)}
 
 
 def _warn_about_staged_version(addresses: list[str], id: str, live: int) -> None:
-    """Of a version that somebody has registered, and not released yet."""
+    """Warn if a newer version is registered but not yet released, because the update omits its changes."""
     newest = call_node(addresses, lambda client: client.get_workflow(id)).newest_version or live
     if (
         newest > live
@@ -293,12 +293,12 @@ def _conflict_lines(conflict: JsonObject) -> Iterator[str]:
 
 
 def _write(path: Path, plan: JsonObject) -> None:
-    """A file that has more than is registered would lose that."""
+    """Write the updated workflow. Exits if the file has unregistered edits, which would be lost."""
     workflow: dict[str, Any] = plan["workflow"]
     if path.exists():
         written = normalized_tree(str(path), read_workflow_file(str(path)).json)
         before = payload_tree(plan["before"])
-        if "packages" not in written and "packages" in before:  # the cluster has filled them in
+        if "packages" not in written and "packages" in before:  # the cluster added these pins
             del before["packages"]
             workflow = {key: value for key, value in workflow.items() if key != "packages"}
         if diff_definitions(before, written):

@@ -1,4 +1,4 @@
-"""`templates use`: a wizard at a terminal, and elsewhere the same by options."""
+"""The `templates use` command: an interactive wizard that can also be driven entirely by options."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _depth_max = 10  # of templates that call templates
 
 @dataclass(frozen=True, slots=True)
 class UseOptions:
-    """What holds for a template and for those that it calls. `asks`: somebody is there to be asked."""
+    """The options that apply to a template and to the templates that it calls."""
 
     addresses: list[str]
     interactive: bool
@@ -81,10 +81,11 @@ def use_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Make a workflow from a template, try it and register it.
+    """Create a workflow from a template, test it and register it.
 
-    At a terminal it asks for what -p does not say, and makes what lacks. Elsewhere it says what lacks, with exit
-    status 1. Workflows that it calls are made too: -p OTHER.NAME=VALUE answers for them.
+    At a terminal, it prompts for parameters not given with -p and sets up missing requirements. Otherwise it lists what
+    is missing and exits with status 1. Workflows that the template calls are created too; set their parameters with -p
+    OTHER.NAME=VALUE.
     """
     if output is not None and output.exists() and not replace:
         raise exits.Stop(f"{output} is there: give --replace, or another file", exits.USAGE)
@@ -107,8 +108,10 @@ def use_command(
 
 
 class TemplateWizard:
-    """Of one template. Its methods end the command where it cannot go on. `callers`: the ids of the workflows that are
-    being made, and call this one."""
+    """Creates a workflow from one template. Its methods exit the command on errors.
+
+    `callers` holds the IDs of the workflows being created that call this one.
+    """
 
     def __init__(
         self,
@@ -133,7 +136,7 @@ class TemplateWizard:
         )
 
     def write_file(self, path: Path) -> JsonObject:
-        """Into a file. What lacks is only told: it may be for another cluster."""
+        """Write the workflow to a file. Missing requirements are only reported, as it may be for another cluster."""
         self._prompt_for_parameters()
         plan = self._call(dry_run=True)
         self._check_complete(plan, [])
@@ -145,7 +148,7 @@ class TemplateWizard:
         return plan
 
     def register(self, *, replace: bool = False) -> JsonObject:
-        """With the workflows that it calls."""
+        """Register the workflow and the workflows that it calls."""
         options = self._options
         if options.interactive:
             note(one_line(f"{short_name(self._template)}: {self._template['title']}"))
@@ -154,7 +157,7 @@ class TemplateWizard:
             self._choose_id()
             plan = self._call(dry_run=True)
         replaced = plan["existing_version"] or 0
-        if not options.interactive:  # before a package is added for nothing
+        if not options.interactive:  # fail early, before a package is added needlessly
             self._check_complete(plan, plan["lacks"] if plan["unanswered"] else [])
         has_packages = install_missing_packages(
             options.addresses,
@@ -238,14 +241,18 @@ class TemplateWizard:
         raise exits.Stop("\n".join([f"{self.id} is not made yet, as it lacks:", *lines]), exits.NOT_OK)
 
     def _run_samples(self) -> None:
-        """Samples expect the template's own values: that answers change a result, or the way, stops nobody."""
+        """Run the template's samples.
+
+        Samples expect the template's default values, so a different result or path caused by the user's answers is not
+        an error.
+        """
         for sample in self._template["samples"] if self._options.runs_samples else ():
             try:
                 outcome = run_template_sample(
                     self._options.addresses, self._template, sample, self._answers, asks_others=False
                 )
             except ApiError as refusal:
-                if refusal.status not in (403, 409):  # no right to it, or a cluster below its level
+                if refusal.status not in (403, 409):  # no permission, or the cluster feature level is too low
                     raise
                 why = "only what is signed runs here" if refusal.code == "unsigned" else refusal.detail
                 note(one_line(f"it is not tried: {why}"))
@@ -265,7 +272,7 @@ class TemplateWizard:
 def called_templates(
     options: UseOptions, template: JsonObject, missing: Sequence[JsonObject]
 ) -> dict[str, JsonObject]:
-    """Of the workflows that lack, those that its catalogue has, by name."""
+    """Return the templates in the same catalogue for the missing workflows, by name."""
     found = {}
     for name in [each["name"] for each in missing if each["kind"] == "workflow"]:
         try:
@@ -283,7 +290,10 @@ def create_called_workflow(
     typed: Mapping[str, str],
     callers: Sequence[str],
 ) -> None:
-    """Under its own name. It gets the `answers` for parameters of the same names, and what is `typed` for it."""
+    """Create a called workflow under its template's name, unless it already exists.
+
+    It inherits the `answers` for parameters with the same name, and gets the `typed` values that are addressed to it.
+    """
     name, own = template["name"], {each["name"] for each in template["parameters"]}
     same = {
         key: each if isinstance(each, str) else value_text(each, width=1 << 20)
@@ -295,7 +305,7 @@ def create_called_workflow(
     wizard = TemplateWizard(options, template, name, texts, callers)
     try:
         call_node(options.addresses, lambda client: client.get_workflow(name))
-    except ApiError as refusal:  # else another one that is called has brought it
+    except ApiError as refusal:  # if it exists, another called workflow has created it
         if refusal.status != 404:
             raise
         note(f"{name} version {wizard.register()['registered']['version']} is registered")
@@ -303,7 +313,7 @@ def create_called_workflow(
 
 def _offer_schedule(options: UseOptions, id: str, schedule: JsonObject, is_wanted: bool | None) -> None:
     should_prompt = is_wanted is None and options.interactive
-    if is_wanted or should_prompt:  # all of it: `tell` starts another workflow
+    if is_wanted or should_prompt:  # show it in full, because `tell` starts another workflow
         note(one_line(f"the template suggests the schedule {json_text(schedule)}"))
     if should_prompt:
         is_wanted = click.confirm("Have it started by that?", err=True)

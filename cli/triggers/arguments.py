@@ -1,4 +1,4 @@
-"""What commands about schedules and calendars share: the argument NAME, and what to do when there is none."""
+"""The NAME argument of schedule and calendar commands, and advice for names that do not exist."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from cli.common.node_calls import call_node
 from thaiyyal.client import DEFAULT_ADDRESS, ApiError, Client, ClientError, RetrySettings
 
 T = TypeVar("T")
-# Somebody has pressed the tab key.
+# Tab completion must not keep the user waiting.
 _COMPLETION_RETRY: Final = RetrySettings(attempts_max=1, connect_timeout_s=0.5, answer_timeout_s=1.0)
 
 
 def _name_argument(
     fetch_names: Callable[[Client], Coroutine[Any, Any, dict[str, str]]],
 ) -> Callable[[Any], Any]:
-    """NAME; the shell completes it by what a node tells at once. `known`: names, and what to show beside them."""
+    """Return a NAME argument with shell completion. `fetch_names` returns each name with its description."""
 
     def complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
         addresses = context.params.get("addresses") or [DEFAULT_ADDRESS]
@@ -62,14 +62,14 @@ _ADVICE: Final = (
 
 
 def add_advice(refusal: ApiError) -> None:
-    """Of a name that there is not: where to get it."""
+    """Add advice to a known error, such as how to create or list a missing resource."""
     for text, advice in _ADVICE:
         if found := re.fullmatch(text, refusal.detail):
             refusal.what_to_do = advice.format(*found.groups())
 
 
 def call_with_advice(addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
-    """As `ask`, with advice."""
+    """Call a node like `call_node`, and add advice to known errors."""
     try:
         return call_node(addresses, request)
     except ApiError as refusal:

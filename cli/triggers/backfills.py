@@ -1,4 +1,4 @@
-"""`schedules backfill` and `schedules backfills`: due times of the past."""
+"""The `schedules backfill` and `schedules backfills` commands, which run a schedule for past times."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from cli.ui.output import age_text, note, print_json, print_table, report_result
 from thaiyyal.api.triggers.schedules import Backfill
 from thaiyyal.client import Client
 
-# Of a plan so many are printed first, and then the last one.
+# A long plan is shortened to this many times, followed by the last one.
 _times_max: Final = 10
 
 
@@ -47,9 +47,10 @@ def backfill_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Start runs for due times of the past: shows which, and asks.
+    """Start runs for scheduled times in the past.
 
-    They run behind everything else that is to run, and go on without this command.
+    The command lists the times and asks for confirmation. The runs have a lower priority than all other work, and
+    continue after the command exits.
     """
 
     def request_backfill(*, dry_run: bool) -> Backfill:
@@ -82,7 +83,7 @@ def backfill_command(
 def _print_plan(plan: Backfill) -> None:
     rows = [(clock_text(time),) for time in plan.times]
     if plan.planned > _times_max + 2:
-        last = rows[-1:] if plan.planned == len(rows) else []  # of a long plan the first times are told
+        last = rows[-1:] if plan.planned == len(rows) else []  # The response truncates a long plan.
         rows = [*rows[:_times_max], ("…",), *last]
     if rows:
         print_table(("DUE",), rows)
@@ -114,7 +115,7 @@ backfills: Final = CommandGroup(
 @node_option
 @json_option
 def list_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show those of a schedule, newest first."""
+    """List the backfills of a schedule, newest first."""
     found = call_with_advice(addresses, lambda client: client.schedules.backfills(name))
     if as_json:
         print_json([dict(each.raw) for each in found])
@@ -142,7 +143,7 @@ def list_command(name: str, addresses: list[str], as_json: bool) -> None:
 
 
 def _day_text(time: str) -> str:
-    """A day that is meant with all of it, or a time."""
+    """Format a range boundary as a date if it is the start or end of a day, and otherwise with its time."""
     moment = datetime.fromisoformat(time)
     return f"{moment:%F}" if f"{moment:%T}" in ("00:00:00", "23:59:59") else f"{moment:%F %H:%M}"
 
@@ -153,7 +154,7 @@ def _add_control_command(
     statuses: tuple[str, ...],
     change: Callable[[Client, str, str], Coroutine[Any, Any, Backfill]],
 ) -> None:
-    """Add a command that does this to one backfill, whose status is one of `fitting`."""
+    """Register a command that applies `change` to one backfill. Without an id, it picks the one in `statuses`."""
 
     @backfills.command(verb, help=f"{about} ID may be left out where only one can be meant.")
     @name_argument

@@ -1,7 +1,7 @@
-"""The calendar that `calendars put` sends, out of weekdays, public holidays, .ics files and single days.
+"""Builds the calendar for `calendars put` from weekdays, public holidays, .ics files and single dates.
 
-All is worked out here and sent as dates, so that nodes agree and people see them. `holidays` knows those of countries;
-it comes with `thaiyyal-node[calendars]`, as does what reads .ics files (ics_files.py).
+Everything is expanded to dates on the client, so that all nodes agree and users can inspect the result. Public holidays
+come from the `holidays` package. `thaiyyal-node[calendars]` installs it, along with the parser that ics_files.py needs.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ _RANGE_SEPARATOR: Final = re.compile(
 
 
 class CalendarDraft(NamedTuple):
-    """A calendar to be put."""
+    """A calendar that is ready to send."""
 
-    body: dict[str, Any]  # of PUT /v1/calendars/{name}
-    notes: list[str]  # what was decided, and what somebody may miss: lines for people
+    body: dict[str, Any]  # The body of PUT /v1/calendars/{name}.
+    notes: list[str]  # Messages about assumptions and possible omissions.
 
 
 class _Coverage(NamedTuple):
@@ -46,10 +46,10 @@ class _Coverage(NamedTuple):
 
 
 class _Source(NamedTuple):
-    """What a country or a file has."""
+    """The closures from one country or file."""
 
     closures: list[ClosedPeriod]
-    coverage: _Coverage | None  # until when it has all closed days; None: for longer than was asked
+    coverage: _Coverage | None  # How far the list is complete. None means beyond the requested range.
     notes: list[str]
 
 
@@ -64,17 +64,17 @@ def make_calendar(
     known: Mapping[str, Any] | None = None,
     zone: str | None = None,
 ) -> CalendarDraft:
-    """What the options --open, --country, --ics, --closed, --until and --zone stand for together.
+    """Build a calendar from the options --open, --country, --ics, --closed, --until and --zone.
 
-    `zone`: times in files are turned into those of its clocks. `known`: the calendar to which this is added; its end
-    stays without `until`. Raises click.ClickException with the option or the file and what to do.
+    Times in files are converted to `zone`. `known` is the existing calendar that is being extended; it keeps its end
+    date unless `until` is given. Raises `click.ClickException` with the offending option or file and a fix.
     """
     is_given = bool(open_days or countries or files or closed)
     if not is_given and (known is None or until is None):
         options = "--open MON-FRI, --country DE, --ics FILE or --closed 2027-12-24"
         raise click.UsageError(f"what is closed? Give {options}")
     body: dict[str, Any] = {} if open_days is None else {"open": read_weekdays(open_days)}
-    since, last = date(today.year - 1, 1, 1), _last_day(until, today)  # the year before: backfills ask for it
+    since, last = date(today.year - 1, 1, 1), _last_day(until, today)  # Backfills need the previous year.
     time_zone = None if zone is None else _parse_zone(zone)
     given = [read_closed(text) for text in closed]
     sources = [
@@ -111,7 +111,7 @@ def make_calendar(
 
 
 def read_weekdays(text: str) -> list[str]:
-    """`MON-FRI`, `Mon,Wed`, `SUN-THU`: the open days, from Monday on. Raises click.BadParameter."""
+    """Parse `MON-FRI`, `Mon,Wed` or `SUN-THU` into days, ordered from Monday. Raises `click.BadParameter`."""
     found: set[int] = set()
     for part in re.sub(r"\s*-\s*", "-", text.translate(_DASHES)).replace(",", " ").split():
         first, _, last = part.partition("-")
@@ -132,8 +132,11 @@ def _weekday(name: str) -> int:
 
 
 def read_closed(text: str) -> ClosedPeriod:
-    """`2027-12-24 Christmas Eve`, `2027-12-24/2027-12-31` with both days, `2027-12-20T18:00/2027-12-27T06:00 freeze`.
-    Raises click.BadParameter."""
+    """Parse the value of `--closed`. Raises `click.BadParameter` if it is invalid.
+
+    Examples are `2027-12-24 Christmas Eve`, `2027-12-24/2027-12-31` (both days included), and
+    `2027-12-20T18:00/2027-12-27T06:00 freeze`.
+    """
     rest = text.translate(_DASHES).strip()
     day, clock, rest = _parse_leading_time(rest, text, None)
     to = _RANGE_SEPARATOR.match(rest)
@@ -162,7 +165,7 @@ def read_closed(text: str) -> ClosedPeriod:
 
 
 def _parse_leading_time(rest: str, text: str, day: date | None) -> tuple[date, timedelta | None, str]:
-    """A date, its time of day if there is one, and what follows. `day`: where there may be a time alone."""
+    """Return (date, time of day or None, remaining text). If `day` is given, the date may be omitted."""
     found = _DATE.match(rest)
     if found is not None:
         day, rest = _date(found[1], "--closed"), rest[found.end() :]
@@ -216,14 +219,14 @@ def _last_day(until: str | None, today: date) -> date:
 
 
 def _end_of_year(last: date) -> date:
-    """A list of a year may end with the New Year's Day after it."""
+    """Return the end of the year that a list covers, allowing for a final entry on the next New Year's Day."""
     return max(last, date((last - timedelta(days=7)).year, 12, 31))
 
 
 def _read_ics_source(
     path: str, since: date, last: date, time_zone: tzinfo | None, *, today: date | None
 ) -> _Source:
-    """Of an .ics file. Refuses one that is over, with `today`."""
+    """Read the closures of an .ics file. If `today` is given, reject a file that covers only the past."""
     found = read_closures(path, since=since, last=last, zone=time_zone)
     if found.last is None:
         return _Source(found.closures, None, found.notes)
@@ -237,7 +240,7 @@ def _read_ics_source(
 
 
 def _holidays(text: str, since: date, last: date) -> _Source:
-    """Of `DE`, or of a part of it, `DE-BY`; names do as well."""
+    """Return the public holidays of a country (`DE`) or subdivision (`DE-BY`), given by code or name."""
     try:
         import holidays
     except ImportError:
@@ -270,7 +273,7 @@ def _holidays(text: str, since: date, last: date) -> _Source:
 
 
 def _country(text: str) -> tuple[str, str | None]:
-    """The codes of a country and of its part, as `holidays` has them. Raises click.BadParameter."""
+    """Return the country and subdivision codes that `holidays` uses. Raises `click.BadParameter`."""
     import holidays
     from holidays.registry import COUNTRIES
 
@@ -281,7 +284,7 @@ def _country(text: str) -> tuple[str, str | None]:
         country = holidays.country_holidays(code)
         parts = {_normalize(name): part for name, part in country.subdivisions_aliases.items()}
         parts |= {_normalize(part): part for part in country.subdivisions}
-        if _normalize(*rest) in parts:  # BO-L is a part, and BOL is all of it
+        if _normalize(*rest) in parts:  # BO-L is a subdivision, but BOL is the country.
             return code, parts[_normalize(*rest)]
     if _normalize(text) in codes:
         return codes[_normalize(text)], None
@@ -298,7 +301,10 @@ def _normalize(name: str) -> str:
 
 
 def _entries(closures: Iterable[ClosedPeriod]) -> list[dict[str, str]]:
-    """As the API takes them: whole days one by one, with all that is said of them. Raises exits.Stop."""
+    """Convert closures to API entries, listing each whole day once with all of its reasons.
+
+    Raises `exits.Stop` if there are too many.
+    """
     whole: defaultdict[date, dict[str, None]] = defaultdict(dict)
     parts: defaultdict[tuple[datetime, datetime], dict[str, None]] = defaultdict(dict)
     for closure in closures:

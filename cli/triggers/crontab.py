@@ -1,7 +1,7 @@
-"""Schedules out of crontab lines: what `schedules import` sends, and the lines that it leaves, each with the reason.
+"""Converts crontab lines to schedules for `schedules import`, and explains each line that it skips.
 
-A line becomes a schedule only where that starts the same workflow with the same inputs at the same times. Files of the
-machine are not read: cron reads them anew for each run.
+A line is converted only if the schedule would start the same workflow with the same inputs at the same times. Local
+files that a line refers to are not read, because cron reads them again for every run.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ _ENTRY: Final = re.compile(r"\s*(@\w+|(?:\S+\s+){4}\S+)\s+(.*?)\s*")
 _NAMES: Final = "|".join(f"{name}|{name[:3]}" for name in (*MONTHS, *WEEKDAYS))
 _TIME_FIELD: Final = re.compile(rf"(?:[\d*,/~?#LW-]|{_NAMES})+", re.IGNORECASE)
 _USER: Final = re.compile(r"([a-z_][a-z0-9_.-]*)\s+(?=\S)")
-# Run at the beginning of a line they change nothing about a schedule.
+# Commands at the start of a line that do not affect the schedule.
 _HARMLESS_PREFIX: Final = re.compile(r"(?:cd|\.|source)\s+[^\s;&|]+\s*(?:&&|;)\s*")
 _HARMLESS_WRAPPERS: Final = frozenset({"chronic", "env", "exec", "ionice", "nice", "nohup", "time"})
 _WRAPPER_ALTERNATIVES: Final = {
     "flock": "a schedule has one run at a time anyway",
     "timeout": "`finish_within` tells when a run takes longer",
 }
-# What may come first in a crontab without users, and looks like the name of one.
+# Commands that could be mistaken for a user name in a crontab that has no user column.
 _COMMANDS: Final = (
     _HARMLESS_WRAPPERS
     | _WRAPPER_ALTERNATIVES.keys()
@@ -54,33 +54,34 @@ _UNSUPPORTED_OPTIONS: Final = {
     ),
     "files": ("sends a file of this machine, {0}", "let the workflow fetch it"),
 }
-"""Options of `run` without a counterpart: why, and what to do."""
+"""Options of `run` that schedules do not support, each with the reason and a fix."""
 
 
 class CrontabSchedule(NamedTuple):
-    """A line that becomes a schedule."""
+    """A schedule converted from a crontab line."""
 
     name: str
-    body: dict[str, Any]  # of PUT /v1/schedules/{name}; its inputs are `Pairs`: for `as_declared`
+    # For PUT /v1/schedules/{name}. The inputs are `InputPairs`, which `apply_declared_types` converts.
+    body: dict[str, Any]
     line: int
-    duplicate_lines: list[int]  # other lines that say the same
+    duplicate_lines: list[int]
 
 
 class SkippedCrontabLine(NamedTuple):
-    """A line that is none."""
+    """A crontab line that was not converted."""
 
     line: int
     why: str
     what_to_do: str
-    is_run: bool  # it runs a workflow, and is not taken
+    is_run: bool  # Whether the line runs a workflow.
 
 
 class Crontab(NamedTuple):
-    """What became of a file."""
+    """The result of converting a crontab."""
 
     schedules: list[CrontabSchedule]
     skipped: list[SkippedCrontabLine]
-    notes: list[str]  # for people
+    notes: list[str]  # Messages for the user.
 
 
 class _SkipLine(Exception):
@@ -93,13 +94,14 @@ class _Entry(NamedTuple):
     line: int
     when: str
     command: str
-    variables: Mapping[str, str]  # that the file has set up to there
+    variables: Mapping[str, str]  # Set by earlier lines.
 
 
 def read_crontab(path: str, *, zone: str) -> Crontab:
-    """`-` is standard input. `zone`: on whose clocks the cron of this file runs, unless it says so itself.
+    """Convert the crontab at `path`, or on standard input for `-`.
 
-    Raises exits.Stop for what is no crontab.
+    `zone` is the time zone in which cron runs, unless the file sets one. Raises `exits.Stop` if the file is not a
+    crontab.
     """
     entries, skipped = _entries(path, _read_text(path))
     if not entries and not skipped:
@@ -127,7 +129,7 @@ def read_crontab(path: str, *, zone: str) -> Crontab:
 
 
 def machine_zone(localtime: str = "/etc/localtime") -> str | None:
-    """On whose clocks cron runs on this machine; None: it does not say."""
+    """Return the time zone in which cron runs on this machine, or None if it is unknown."""
     if not os.path.exists(localtime):
         return "UTC"
     _, found, name = os.path.realpath(localtime).partition("zoneinfo/")
@@ -138,7 +140,7 @@ def machine_zone(localtime: str = "/etc/localtime") -> str | None:
 
 
 def _read_text(path: str) -> str:
-    text = parse_argument(f"@{path}").text.replace("\u00a0", " ")  # as pages on the web have it
+    text = parse_argument(f"@{path}").text.replace("\u00a0", " ")  # Common in text copied from the web.
     timer = re.search(r"^\[(?:Unit|Timer|Service|Install)\]", text, re.MULTILINE)
     if timer is not None:
         times = " and ".join(re.findall(r"^OnCalendar=.*", text, re.MULTILINE))
@@ -180,7 +182,7 @@ def _is_entry(when: str, command: str) -> bool:
 
 
 def _has_users(path: str, commands: Iterable[str]) -> bool:
-    """Files in /etc name a user before each command."""
+    """Return whether each command is preceded by a user name, as in the crontabs in /etc."""
     if path == "/etc/crontab" or path.startswith("/etc/cron.d/"):
         return True
     first = [_USER.match(command) for command in commands]
@@ -188,14 +190,14 @@ def _has_users(path: str, commands: Iterable[str]) -> bool:
 
 
 def _name(body: Mapping[str, Any], found: Mapping[str, CrontabSchedule]) -> str:
-    """That of its workflow; with a number where another schedule has that."""
+    """Name the schedule after its workflow, adding a number if a different schedule has that name."""
     plain = re.sub(r"[^A-Za-z0-9._~-]+", "-", body["workflow"])[:90]
     names = (plain if number == 1 else f"{plain}-{number}" for number in count(1))
     return next(name for name in names if name not in found or found[name].body == body)
 
 
 def _differences(entries: Iterable[_Entry]) -> list[str]:
-    """What is not as it was with cron."""
+    """Return notes on how the schedules will behave differently from cron."""
     notes = [
         "a run that is due while the last one goes on is skipped; `concurrency` in a schedule says otherwise",
     ]
@@ -221,7 +223,7 @@ def _runs_workflow(command: str) -> bool:
 
 
 def _body(entry: _Entry, zone: str) -> dict[str, Any]:
-    """Of PUT /v1/schedules/{name}. Raises _Leave."""
+    """Return the body for PUT /v1/schedules/{name}. Raises `_SkipLine` if the entry cannot be converted."""
     if not _runs_workflow(entry.command):
         raise _SkipLine("starts no workflow", "it stays in cron")
     if re.search(r"(?<!\\)%", entry.command) is not None:
@@ -240,16 +242,17 @@ def _body(entry: _Entry, zone: str) -> dict[str, Any]:
 
 
 class _RunCommand:
-    """A command `thaiyyal-node run …` that is due at times with these fields."""
+    """A parsed `thaiyyal-node run …` command, with the cron fields that schedule it."""
 
     def __init__(self, entry: _Entry, fields: Sequence[str], machine_zone: str, zone: str) -> None:
-        """Raises _Leave, ShellUnclear."""
+        """Parse the entry's command. Raises `_SkipLine` or `UnsupportedShellSyntax`."""
         command = entry.command.replace("\\%", "%")
         while before := _HARMLESS_PREFIX.match(command):
             command = command[before.end() :]
         words, self._substitutions = read_command(command, entry.variables)
         names = [PurePath(word).name for word in words]
-        index = names.index(PROGRAM) if PROGRAM in names else len(words)  # in a word, as of `bash -c`
+        # The program may be inside a word, as with `bash -c`.
+        index = names.index(PROGRAM) if PROGRAM in names else len(words)
         given = [_VARIABLE.fullmatch(word) for word in words[:index]]
         for name, variable in zip(names, given, strict=False):
             if variable is None and name not in _HARMLESS_WRAPPERS and re.match(r"-|\d+$", name) is None:
@@ -262,7 +265,7 @@ class _RunCommand:
         self._zone = zone
 
     def body(self) -> dict[str, Any]:
-        """Raises _Leave, ShellUnclear."""
+        """Return the schedule's definition. Raises `_SkipLine` or `UnsupportedShellSyntax`."""
         options = self._options
         for name, (why, what_to_do) in _UNSUPPORTED_OPTIONS.items():
             if name in options:
@@ -289,7 +292,7 @@ class _RunCommand:
         return body
 
     def _check_key(self, key: str | None) -> None:
-        """A schedule needs none, if the key is another one for each due time."""
+        """Check that `--key` differs for every scheduled time, in which case the schedule does not need it."""
         if key is None:
             return
         parts: set[str] = set()
@@ -318,7 +321,7 @@ class _RunCommand:
             )
 
     def _inputs(self, texts: Iterable[str]) -> InputPairs:
-        """As `run` reads them: JSON where it is JSON, else text."""
+        """Parse inputs as `run` does: valid JSON as JSON, and anything else as text."""
         pairs = InputPairs()
         for text in texts:
             name, equals, value = text.partition("=")
@@ -338,7 +341,7 @@ class _RunCommand:
         return pairs
 
     def _value(self, text: str) -> tuple[Any, str]:
-        """The value, and the same as a text."""
+        """Return an input's parsed value and its text form."""
         if text.startswith("@@"):
             return (self._with_date_templates(text[1:]),) * 2
         if text in self._substitutions and self._date(text).is_number:
@@ -354,7 +357,7 @@ class _RunCommand:
         return self._with_date_templates(value), self._with_date_templates(text)
 
     def _with_date_templates(self, value: Any) -> Any:
-        """With templates for dates; braces that look like one stay what they are."""
+        """Replace date substitutions with templates, and escape literal `{{`."""
         if isinstance(value, list):
             return [self._with_date_templates(each) for each in value]
         if isinstance(value, dict):
@@ -382,7 +385,7 @@ class _RunCommand:
 
 
 def _options(words: list[str]) -> dict[str, Any]:
-    """Those of `run`, by the names of its parameters, as they were typed. Raises _Leave."""
+    """Return the raw options of `run` by parameter name. Raises `_SkipLine` if `run` would reject them."""
     command = load_command("run")
     assert command is not None
     try:

@@ -1,4 +1,4 @@
-"""`schedules import`: schedules out of the lines of a crontab."""
+"""The `schedules import` command, which creates schedules from a crontab."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _DEFAULTS: Final[Mapping[str, Any]] = {"priority": 5, "tags": {}, "inputs": {}}
 
 
 class _Outcome(NamedTuple):
-    """What became of a line that runs a workflow."""
+    """The result of importing one crontab line."""
 
     line: int
     schedule: str
@@ -46,10 +46,10 @@ class _Outcome(NamedTuple):
 def import_command(
     file: str, zone: str | None, dry_run: bool, force: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """Make schedules out of crontab lines that run workflows.
+    """Create schedules from crontab lines that run workflows.
 
-    FILE is a crontab, or `-` for `crontab -l | thaiyyal-node schedules import -`. Each line that is left is shown with
-    the reason. cron itself is not changed: delete its lines afterwards.
+    FILE is a crontab, or `-` for standard input: `crontab -l | thaiyyal-node schedules import -`. Each skipped line is
+    shown with the reason. The crontab is not changed, so delete the imported lines afterwards.
     """
     zone = zone or machine_zone()
     if zone is None:
@@ -104,7 +104,7 @@ def _lines(numbers: Sequence[int]) -> str:
 
 
 async def _import_schedule(client: Client, found: CrontabSchedule, *, dry_run: bool, force: bool) -> _Outcome:
-    """Make the schedule, if there is no other one of its name."""
+    """Create the schedule. A different schedule with the same name is replaced only with `force`."""
 
     def became(what: str, detail: str, what_to_do: str = "") -> _Outcome:
         return _Outcome(found.line, found.name, what, detail, what_to_do)

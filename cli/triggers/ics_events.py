@@ -1,7 +1,7 @@
-"""Events of iCalendar (RFC 5545) as times at which something is closed.
+"""Converts iCalendar (RFC 5545) events to the periods in which a calendar is closed.
 
-An event of whole days closes them, also one that is marked as free, as holidays mostly are. One from a time to a time
-closes that time, unless it is free. Cancelled events and what Google calls observances close nothing.
+An all-day event closes its days even if it is shown as free, as most holidays are. A timed event closes its time range
+unless it is free. Cancelled events and Google's "observances" close nothing.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ PROPERTIES: Final = frozenset((
     "UID", "SUMMARY", "DESCRIPTION", "STATUS", "TRANSP", "X-MICROSOFT-CDO-BUSYSTATUS", "DTSTART", "DTEND", "DURATION",
     "RRULE", "EXRULE", "RDATE", "EXDATE", "RECURRENCE-ID",
 ))  # fmt: skip
-"""What is read of an event."""
+"""The event properties that are read."""
 
 _DAY: Final = timedelta(days=1)
 _MINUTE: Final = timedelta(minutes=1)
@@ -26,11 +26,11 @@ _WEEKDAYS: Final = ("MO", "TU", "WE", "TH", "FR", "SA", "SU")
 
 
 class InvalidIcsEvent(Exception):
-    """An event cannot be read. The text says why, and does not name it."""
+    """An event cannot be parsed. The message gives the reason, and the caller adds the event's name."""
 
 
 class ClosedPeriod(NamedTuple):
-    """Closed from a time to a time, on the clocks of whoever asks. Whole days go from midnight to midnight."""
+    """A closed period in wall-clock time, without a zone. Whole days run from midnight to midnight."""
 
     start: datetime
     end: datetime
@@ -38,41 +38,43 @@ class ClosedPeriod(NamedTuple):
 
     @property
     def is_whole(self) -> bool:
-        """Whether it is made of whole days."""
+        """Whether the period consists of whole days."""
         return self.start.time() == self.end.time() == time()
 
 
 class IcsRecurrence(NamedTuple):
-    """When an event comes again."""
+    """A recurrence rule with its end condition."""
 
     rule: IcsRule
-    times: int | None  # with the first one
+    times: int | None  # The count includes the first occurrence.
     last: date | None
 
 
 @dataclass(frozen=True, slots=True)
 class IcsEvent:
-    """One event and its repetitions. Its times are on its own clocks."""
+    """An event and its recurrences, with times in the event's own zone."""
 
     uid: str
     description: str
     first: ClosedPeriod
-    zone: tzinfo | None  # of its clocks; None: any
-    calendar_zone: tzinfo | None  # on whose clocks its calendar shows it
-    has_unknown_zone: bool  # its times are those of one that only the file knows
+    zone: tzinfo | None  # None for floating times.
+    calendar_zone: tzinfo | None  # The zone in which its calendar displays it.
+    has_unknown_zone: bool  # The zone is defined only inside the file.
     repeats: tuple[IcsRecurrence, ...]
     added: tuple[ClosedPeriod, ...]
-    removed: frozenset[date]  # times; a date without a time: all that begin on it
-    replaces: date | None  # another one with the same uid, by its time
-    ignored_reason: str  # why it closes nothing, for people; "": it does
+    removed: frozenset[date]  # Excluded start times. A plain date excludes every start on that day.
+    replaces: date | None  # The occurrence with the same uid that this event overrides.
+    ignored_reason: str  # Why the event closes nothing, or "".
 
     @property
     def is_endless(self) -> bool:
-        """Whether it comes again for ever."""
+        """Whether the event recurs forever."""
         return any(repeat.times is None and repeat.last is None for repeat in self.repeats)
 
     def closures(self, replaced: Iterable[date], *, since: date, last: date) -> Iterator[ClosedPeriod]:
-        """Those that may touch the days from `since` to `last`. `replaced`: times of which other events tell."""
+        """Yield the occurrences that may overlap the days `since` to `last`, except those `replaced` by
+        other events.
+        """
         removed = self.removed | _removed(replaced, self.first, self.zone)
         for closure in dict.fromkeys((*self._once(), *self._repeated(since, last))):
             if closure.start not in removed and closure.start.date() not in removed:
@@ -81,7 +83,7 @@ class IcsEvent:
     def _once(self) -> Iterator[ClosedPeriod]:
         begin = self.first.start.date()
         if all(repeat.last is None or repeat.last >= begin for repeat in self.repeats):
-            yield self.first  # else all were deleted, by an end that is before the beginning
+            yield self.first  # A rule that ends before the start deletes even this one.
         yield from self.added
 
     def _repeated(self, since: date, last: date) -> Iterator[ClosedPeriod]:
@@ -98,16 +100,16 @@ class IcsEvent:
 
 
 def read_event(raw: Any, home: tzinfo | None) -> IcsEvent:
-    """An event as `icalendar` gives it. `home`: the zone of its calendar, where that is known. Raises EventWrong."""
+    """Convert an `icalendar` event. `home` is its calendar's zone, if known. Raises `InvalidIcsEvent`."""
     start = _date_property(raw, "DTSTART")
     if start is None:
         raise InvalidIcsEvent("has no beginning (DTSTART)")
     zone = start_zone = start.tzinfo if isinstance(start, datetime) else None
     if zone is None or str(zone) == "UTC":
-        zone = home or zone  # programs write in UTC what people have typed on their own clocks
+        zone = home or zone  # Programs export local times as UTC.
     first = _closure(start, _end(raw, start, zone), zone, _line(raw, "SUMMARY"))
     if first.is_whole and str(start_zone) == "UTC" and first.start == wall_time(start, None):
-        zone = None  # days that are written as times in UTC; its other dates are written so, too
+        zone = None  # Whole days written as UTC times. The event's other dates use the same form.
     if _values(raw, "EXRULE"):
         raise InvalidIcsEvent(
             "leaves days out by a rule (EXRULE), which is not supported: delete them one by one"
@@ -135,7 +137,7 @@ def read_event(raw: Any, home: tzinfo | None) -> IcsEvent:
 
 
 def wall_time(moment: date, zone: tzinfo | None) -> datetime:
-    """What the clocks of the zone show; without one, what the moment itself says. Of a day, its midnight."""
+    """Return the naive wall-clock time in `zone`, or as written if there is no zone. A date becomes its midnight."""
     if not isinstance(moment, datetime):
         return datetime.combine(moment, time())
     if moment.tzinfo is not None and zone is not None:
@@ -144,7 +146,7 @@ def wall_time(moment: date, zone: tzinfo | None) -> datetime:
 
 
 def to_minutes(start: datetime, end: datetime, why: str = "") -> ClosedPeriod:
-    """Calendars know no seconds. What ends at 23:59 ends with the day."""
+    """Widen a period to whole minutes, because calendars have no seconds. An end at 23:59 becomes midnight."""
     start = start.replace(second=0, microsecond=0)
     if end > start and (end.second or end.microsecond or (end.hour, end.minute) == (23, 59)):
         end = end.replace(second=0, microsecond=0) + _MINUTE
@@ -153,13 +155,13 @@ def to_minutes(start: datetime, end: datetime, why: str = "") -> ClosedPeriod:
 
 def _closure(start: date, end: date, zone: tzinfo | None, why: str) -> ClosedPeriod:
     as_written = to_minutes(wall_time(start, None), wall_time(end, None), why)
-    if as_written.is_whole:  # also where programs write days as times in UTC
+    if as_written.is_whole:  # Includes whole days written as UTC times.
         return as_written
     return to_minutes(wall_time(start, zone), wall_time(end, zone), why)
 
 
 def _end(raw: Any, start: date, zone: tzinfo | None) -> date:
-    """Not a part of the event any more."""
+    """Return the exclusive end of an event."""
     end, length = _date_property(raw, "DTEND"), next(iter(_values(raw, "DURATION")), None)
     if end is None:
         is_day = not isinstance(start, datetime)
@@ -167,7 +169,7 @@ def _end(raw: Any, start: date, zone: tzinfo | None) -> date:
     if wall_time(end, zone) < wall_time(start, zone):
         raise InvalidIcsEvent("ends before it begins")
     if end == start and not isinstance(start, datetime):
-        return start + _DAY  # some programs write the last day
+        return start + _DAY  # Some programs write an inclusive end.
     return end
 
 
@@ -181,7 +183,7 @@ def _added(raw: Any, first: ClosedPeriod, zone: tzinfo | None) -> Iterator[Close
 
 
 def _removed(moments: Iterable[date], first: ClosedPeriod, zone: tzinfo | None) -> frozenset[date]:
-    """Of an event of whole days only days can be removed, however they are written."""
+    """Normalize excluded times. For an all-day event they become dates, however they are written."""
     return frozenset(
         wall_time(moment, zone).date()
         if first.is_whole or not isinstance(moment, datetime)
@@ -196,7 +198,7 @@ def _ignored_reason(raw: Any, first: ClosedPeriod) -> str:
     if first.start == first.end:
         return "have no end"
     if any("Google" in line for line in _text(raw, "DESCRIPTION").splitlines()[1:]):
-        return "are observances"  # the second line says, in any language, where to hide such days
+        return "are observances"  # In every language, the second line explains how to hide observances.
     is_free = _line(raw, "TRANSP").upper() == "TRANSPARENT" or (
         _line(raw, "X-MICROSOFT-CDO-BUSYSTATUS").upper() == "FREE"
     )
@@ -204,7 +206,7 @@ def _ignored_reason(raw: Any, first: ClosedPeriod) -> str:
 
 
 def _repeat(rule: Any, first: ClosedPeriod, zone: tzinfo | None) -> IcsRecurrence:
-    """Raises EventWrong."""
+    """Convert an RRULE. Raises `InvalidIcsEvent` if it is unsupported or never matches."""
     every: Any = next(iter(rule.get("FREQ", [])), "")
     if every not in ("YEARLY", "MONTHLY", "WEEKLY", "DAILY"):
         raise InvalidIcsEvent(
@@ -238,7 +240,7 @@ def _repeat(rule: Any, first: ClosedPeriod, zone: tzinfo | None) -> IcsRecurrenc
 
 
 def _last_start_day(rule: Any, first: ClosedPeriod, zone: tzinfo | None) -> date | None:
-    """The last day on which it may begin."""
+    """Return the last day on which an occurrence may start, or None if the rule has no UNTIL."""
     until = next(iter(rule.get("UNTIL", [])), None)
     if until is None:
         return None
@@ -248,7 +250,7 @@ def _last_start_day(rule: Any, first: ClosedPeriod, zone: tzinfo | None) -> date
 
 
 def _values(raw: Any, name: str) -> list[Any]:
-    """Of a property that may be there several times. An empty one is none. Raises EventWrong for what is not read."""
+    """Return all non-empty values of a property. Raises `InvalidIcsEvent` if one cannot be parsed."""
     from icalendar.prop import vBroken
 
     found = raw.get(name, [])
@@ -274,5 +276,5 @@ def _text(raw: Any, name: str) -> str:
 
 
 def _line(raw: Any, name: str) -> str:
-    """The first line of a text, without doubled blanks."""
+    """Return the first line of a text property, with whitespace collapsed."""
     return " ".join(_text(raw, name).strip().partition("\n")[0].split())

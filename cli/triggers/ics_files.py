@@ -1,7 +1,7 @@
-"""Closing days out of .ics files, as calendars, schools and sites with holidays save them.
+"""Reads closed days from .ics files, as exported by calendar apps, schools and holiday sites.
 
-`icalendar` reads the properties of each event; it comes with `thaiyyal-node[calendars]`. An event that cannot be read
-is refused by its name: a day that is missing here is one on which something runs.
+Events are parsed with `icalendar`, which `thaiyyal-node[calendars]` installs. An unreadable event is an error that
+names the event, because skipping it would let schedules run on a closed day.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from node.language.loading.source import encoding_of
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.time_zones import zone_of
 
-# Before equal ones are one: far more than a calendar takes, and still a matter of seconds.
+# The limit before deduplication. It is far more than a calendar can hold, and still takes only seconds.
 closures_max: Final = 100_000
 
-_FOLD: Final = re.compile(rb"(?:\r{0,2}\n|\r)[ \t]")  # also where a program on Windows has doubled the \r
+_FOLD: Final = re.compile(rb"(?:\r{0,2}\n|\r)[ \t]")  # Some Windows programs double the CR.
 _PROPERTY_LINE: Final = re.compile(r'([^:;]*)(?:;(?:"[^"]*"|[^":])*)?:(.*)')
-"""A property and its value. What is said of it may have a colon in quotes."""
+"""Matches a property's name and value. Its parameters may contain quoted colons."""
 _URL: Final = re.compile(r"(?:https?|webcal)://(.+)", re.IGNORECASE)
 _OTHER_FILE_TYPES: Final = (
     (b"<", "is a web page, perhaps one to log in: download the calendar again"),
@@ -36,25 +36,25 @@ _OTHER_FILE_TYPES: Final = (
 
 
 class IcsClosures(NamedTuple):
-    """What a file has."""
+    """The closed periods read from one file."""
 
     closures: list[ClosedPeriod]
-    last: date | None  # the last day that is given as such
-    is_endless: bool  # others come again for ever
-    notes: list[str]  # for people
+    last: date | None  # The last day of the events that do not recur forever.
+    is_endless: bool  # Whether any event recurs forever.
+    notes: list[str]  # Messages for the user.
 
 
 class _Calendar(NamedTuple):
     """A VCALENDAR."""
 
     properties: dict[str, str]
-    events: list[list[str]]  # their lines
+    events: list[list[str]]  # The lines of each event.
 
 
 def read_closures(path: str, *, since: date, last: date, zone: tzinfo | None = None) -> IcsClosures:
-    """What a file closes from the day `since` to the day `last`. `zone`: turn its times into those of other clocks.
+    """Return a file's closed periods from the day `since` to the day `last`, converted to `zone` if given.
 
-    Raises exits.Stop with the cause and what to do.
+    Raises `exits.Stop` with the cause and a fix if the file cannot be used.
     """
     text, notes = _read_text(path)
     events = _events(path, _calendars(path, text), zone)
@@ -110,7 +110,7 @@ def _events(path: str, calendars: Iterable[_Calendar], target_zone: tzinfo | Non
     for properties, blocks in calendars:
         home = target_zone or _named_zone(properties.get("X-WR-TIMEZONE", ""))
         for lines in blocks:
-            with warnings.catch_warnings(action="ignore"):  # about names of zones
+            with warnings.catch_warnings(action="ignore"):  # Warnings about zone names.
                 raw = icalendar.Event.from_ical("\n".join(("BEGIN:VEVENT", *lines, "END:VEVENT")))
             try:
                 events.append(read_event(raw, home))
@@ -123,7 +123,7 @@ def _events(path: str, calendars: Iterable[_Calendar], target_zone: tzinfo | Non
 
 
 def _named_zone(name: str) -> tzinfo | None:
-    """That of a calendar. UTC is what programs write that know none."""
+    """Return a calendar's zone. UTC counts as none, because programs write it when they do not know the zone."""
     try:
         return zone_of(name) if name not in ("", "UTC", "Etc/UTC", "GMT") else None
     except ExpressionError:
@@ -131,7 +131,7 @@ def _named_zone(name: str) -> tzinfo | None:
 
 
 def _common_zone(path: str, events: Iterable[IcsEvent]) -> tzinfo | None:
-    """On which clocks all times of a file are given. None: on any."""
+    """Return the zone in which to express all of the file's times, or None if they are all floating."""
     timed = [
         event
         for event in events
@@ -162,7 +162,7 @@ def _convert_zone(closure: ClosedPeriod, zone: tzinfo | None, common_zone: tzinf
 
 
 def _unknown_zone_notes(path: str, events: Iterable[IcsEvent], target_zone: tzinfo | None) -> list[str]:
-    """Times that no other clocks can show: refused where somebody wants that."""
+    """Return notes about times in an unknown zone. End the command if they were to be converted."""
     names = [event.first.why for event in events if event.has_unknown_zone]
     if not names:
         return []
@@ -173,7 +173,7 @@ def _unknown_zone_notes(path: str, events: Iterable[IcsEvent], target_zone: tzin
 
 
 def _ignored_event_notes(path: str, events: Iterable[IcsEvent]) -> list[str]:
-    """What somebody may miss."""
+    """Return notes about ignored events that the user might expect to be closed."""
     names: dict[str, list[str]] = defaultdict(list)
     for event in events:
         if event.ignored_reason and event.ignored_reason != "cancelled":
@@ -182,7 +182,7 @@ def _ignored_event_notes(path: str, events: Iterable[IcsEvent]) -> list[str]:
 
 
 def _regional_holiday_notes(path: str, events: Iterable[IcsEvent]) -> list[str]:
-    """Google's calendars of a country have the holidays of its parts: `Public holiday`, `Public holiday in Bavaria`."""
+    """Return a note if a Google holiday calendar has regional holidays, such as `Public holiday in Bavaria`."""
     kinds = {event.description for event in events if event.uid.endswith("@google.com") and event.description}
     parts = [
         event.first.why for event in events if any(event.description.startswith(f"{kind} ") for kind in kinds)
@@ -196,7 +196,7 @@ def _regional_holiday_notes(path: str, events: Iterable[IcsEvent]) -> list[str]:
 
 
 def _read_text(path: str) -> tuple[str, list[str]]:
-    """With \\n at the end of each line, which is whole."""
+    """Return the file's text with folded lines joined and LF line endings, and any notes about its encoding."""
     url = _URL.fullmatch(path)
     if url is not None:
         text = (
@@ -213,7 +213,7 @@ def _read_text(path: str) -> tuple[str, list[str]]:
     content = content[mark_length:]
     notes = []
     if encoding == "utf-8":
-        content = _FOLD.sub(b"", content)  # may be in the middle of a character
+        content = _FOLD.sub(b"", content)  # A fold may split a multibyte character.
     try:
         text = content.decode(encoding)
     except UnicodeDecodeError:
@@ -224,7 +224,9 @@ def _read_text(path: str) -> tuple[str, list[str]]:
 
 
 def _calendars(path: str, text: str) -> list[_Calendar]:
-    """All of a file, whose end must be there. What is within an event, such as an alarm, is left out."""
+    """Split a file into calendars, rejecting a truncated file. Components inside events, such as alarms,
+    are skipped.
+    """
     calendars: list[_Calendar] = []
     inside: list[str] = []
     for line in text.split("\n"):
@@ -256,7 +258,7 @@ def _calendars(path: str, text: str) -> list[_Calendar]:
 
 
 def _describe_event(lines: Iterable[str]) -> str:
-    """Of an event that cannot be read."""
+    """Identify an unreadable event by its summary and start, for an error message."""
     parts = (_PROPERTY_LINE.match(line) for line in reversed([*lines]))
     found = {part[1].upper(): part[2] for part in parts if part is not None}
     return f"event {found.get('SUMMARY', '')[:60]!r} ({found.get('DTSTART', 'without a date')[:20]})"

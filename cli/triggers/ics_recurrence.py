@@ -1,7 +1,7 @@
-"""On which days an event repeats: the recurrence rules of iCalendar (RFC 5545, section 3.3.10), in whole days.
+"""Expands iCalendar recurrence rules (RFC 5545, section 3.3.10) to whole days.
 
-The work is bounded by the days that are asked about, whatever a rule says. python-dateutil has no such bound: it looks
-for a 30 February until the year 9999. COUNT and UNTIL are up to the caller.
+The work is bounded by the requested date range, whatever the rule is. python-dateutil has no such bound, and searches
+for a 30 February until the year 9999. The caller applies COUNT and UNTIL.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from dataclasses import dataclass, replace
 from datetime import date
 from typing import Final, Literal
 
-# Within so many years each day comes that there is: a 29 February that is a Monday may take forty.
+# Every possible day occurs within this many years. A 29 February on a Monday can take 40.
 _SEARCH_YEARS: Final = 41
 
 
 @dataclass(frozen=True, slots=True)
 class IcsRule:
-    """Empty: not restricted. Numbers below 0 count from the end."""
+    """A recurrence rule. An empty set means no restriction, and negative numbers count from the end."""
 
     every: Literal["YEARLY", "MONTHLY", "WEEKLY", "DAILY"]
     interval: int = 1
@@ -26,13 +26,13 @@ class IcsRule:
     year_days: frozenset[int] = frozenset()
     weeks: frozenset[int] = frozenset()
     weekdays: frozenset[tuple[int, int]] = frozenset()
-    """(which one, 0 for each; day of the week, 0 is Monday). Which one: of the month, or of the year."""
+    """Pairs of (ordinal within the month or year, or 0 for every one; weekday, where 0 is Monday)."""
     positions: frozenset[int] = frozenset()
-    """Of the days that the rest gives for one year, month, week or day, only these."""
+    """BYSETPOS: the positions to select among the matching days of each year, month, week or day."""
     week_start: int = 0
 
     def with_defaults(self, start: date) -> IcsRule:
-        """What a rule leaves open comes from the day on which the event begins."""
+        """Return the rule with its unspecified parts taken from the event's start date."""
         if self.month_days or self.year_days or self.weeks or self.weekdays or self.every == "DAILY":
             return self
         if self.every == "WEEKLY":
@@ -42,7 +42,7 @@ class IcsRule:
 
 
 def occurrence_days(rule: IcsRule, start: date, *, since: date, last: date) -> Iterator[date]:
-    """The days of a rule that begins at `start`, from `since` to `last`."""
+    """Yield the days from `since` to `last` that match a rule that starts on `start`."""
     rule = rule.with_defaults(start)
     since = max(start, since)
     for period in _periods(rule, start, since, last):
@@ -55,7 +55,7 @@ def occurrence_days(rule: IcsRule, start: date, *, since: date, last: date) -> I
 
 
 def never_occurs(rule: IcsRule, start: date) -> bool:
-    """Whether there is no such day, as 30 February."""
+    """Return whether no day can match the rule, as with 30 February."""
     last = date(min(start.year + _SEARCH_YEARS, date.max.year), 12, 31)
     return (
         next(
@@ -67,7 +67,10 @@ def never_occurs(rule: IcsRule, start: date) -> bool:
 
 
 def _periods(rule: IcsRule, start: date, since: date, last: date) -> Iterator[list[date]]:
-    """Days by year, month, week or day, from the one of `since` on; fewer where the months and their days are known."""
+    """Yield the candidate days of each year, month, week or day, starting with the period that contains `since`.
+
+    The rule's months and days of the month narrow the candidates where possible.
+    """
     if rule.every == "YEARLY":
         for year in _steps(start.year, rule.interval, since.year, last.year):
             months = sorted(rule.months) or range(1, 13)
@@ -85,7 +88,7 @@ def _periods(rule: IcsRule, start: date, since: date, last: date) -> Iterator[li
 
 
 def _steps(first: int, step: int, now: int, last: int) -> range:
-    """first, first + step, …, up to `last`, from the one on that `now` is in."""
+    """Return the period starts `first`, `first + step`, … up to `last`, from the period that contains `now`."""
     return range(first + max(0, now - first) // step * step, last + 1, step)
 
 
@@ -119,8 +122,10 @@ def _matches(rule: IcsRule, day: date) -> bool:
 
 
 def _week(day: date, week_start: int) -> tuple[int, int]:
-    """The number of its week, and the same from the end of the year. A week belongs to the year that has four days of
-    it."""
+    """Return the day's week number, counted from the start and from the end of the year.
+
+    A week belongs to the year that contains at least four of its days.
+    """
     fourth = day.toordinal() - (day.weekday() - week_start) % 7 + 3
     year = date.fromordinal(min(fourth, date.max.toordinal())).year
     first, end = date(year, 1, 1).toordinal(), date(year, 12, 31).toordinal()

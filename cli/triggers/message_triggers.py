@@ -1,4 +1,4 @@
-"""Schedules that messages start: `schedules begin`, dry runs, and how a trigger stands, for people."""
+"""The `schedules begin` command, and the output for the status and dry runs of message triggers."""
 
 from __future__ import annotations
 
@@ -43,9 +43,9 @@ def begin_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Let a trigger go on elsewhere: messages start again, or are passed over.
+    """Move a trigger's read position, to replay or skip messages.
 
-    WHERE is `earliest`, `latest`, or what else its package takes, such as a time.
+    WHERE is `earliest`, `latest`, or another value that the trigger's package supports, such as a time.
     """
     if (at is None) == (position is None):
         raise click.UsageError("give WHERE (earliest, latest, …) or --position, one of the two")
@@ -64,7 +64,7 @@ def begin_command(
 
 
 def print_dry_run(found: Sequence[DryRunStart], *, as_json: bool) -> None:
-    """A row for each execution."""
+    """Print one row for each execution that the messages would start."""
     if as_json:
         print_json({"items": list(map(asdict, found))})
         return
@@ -82,7 +82,7 @@ def print_dry_run(found: Sequence[DryRunStart], *, as_json: bool) -> None:
 
 
 async def wait_for_trigger(client: Client, schedule: Schedule) -> Schedule:
-    """When its trigger reads or fails, or after some seconds: a wrong password is told at once."""
+    """Wait a few seconds for the trigger to connect or fail, so that a wrong password is reported immediately."""
     with waiting_for(f"the trigger of {schedule.name} to connect"):
         for _ in range(_POLLS_MAX):
             if schedule.trigger is None or schedule.trigger.state != "starting":
@@ -93,18 +93,18 @@ async def wait_for_trigger(client: Client, schedule: Schedule) -> Schedule:
 
 
 def state_text(found: MessageTriggerStatus | Partition) -> str:
-    """`held back`"""
+    """Return the state in words, such as `held back`."""
     return found.state.replace("_", " ")
 
 
 def throughput_text(found: MessageTriggerStatus | Partition) -> str:
-    """`12.5 messages/s, 300 behind`, and what is in its way."""
+    """Describe any blocker, the rate and the lag, such as `12.5 messages/s, 300 behind`."""
     behind = "" if found.behind is None else f", {found.behind:,} behind"
     return (f"{found.why}; " if found.why else "") + f"{found.rate_per_s:g} messages/s{behind}"
 
 
 def trigger_lines(trigger: MessageTriggerStatus) -> list[str]:
-    """All that is known of one."""
+    """Describe a trigger's state, counters, partitions and recent errors."""
     lines = [] if trigger.state == "paused" else [f"{state_text(trigger)}: {throughput_text(trigger)}"]
     again = f", {trigger.repeated:,} came again" if trigger.repeated else ""
     lines.append(f"{trigger.messages:,} taken, {trigger.refused:,} refused{again}; by {trigger.package}")

@@ -1,4 +1,4 @@
-"""Due times and what became of them as lines for people. Times stand on the clocks of their schedule, as they came."""
+"""Formats scheduled times and their outcomes. Times stay in the schedule's zone, as the API returns them."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ _COLOURS = {**COLOURS, "missed": "red", "refused": "red"}
 
 
 def clock_text(time: str) -> str:
-    """`Fri 2026-12-25 02:00` of a time with an offset: what a clock on the wall shows."""
+    """Format a timestamp as wall-clock time in its own offset, such as `Fri 2026-12-25 02:00`."""
     moment = datetime.fromisoformat(time)
     return f"{moment:%a %F %H:%M:%S}" if moment.second else f"{moment:%a %F %H:%M}"
 
 
 def scheduled_time_rows(scheduled_times: Sequence[ScheduledTime]) -> list[tuple[str, str]]:
-    """Each with what is odd about it: closed, moved, or beside a clock change."""
+    """Return a row for each scheduled time, noting if it is skipped, moved, or follows a clock change."""
     rows = []
     for before, scheduled in zip((None, *scheduled_times), scheduled_times, strict=False):
         texts = [
@@ -37,7 +37,7 @@ def scheduled_time_rows(scheduled_times: Sequence[ScheduledTime]) -> list[tuple[
 
 
 def next_text(scheduled_times: Sequence[ScheduledTime]) -> str:
-    """`next: Tue 2027-01-05 02:00 (skipped: Epiphany)` of the first one; empty: there is none."""
+    """Describe the first time, as in `next: Tue 2027-01-05 02:00 (skipped: Epiphany)`. Empty if there is none."""
     if not scheduled_times:
         return ""
     [(time, detail)] = scheduled_time_rows(scheduled_times[:1])
@@ -45,7 +45,7 @@ def next_text(scheduled_times: Sequence[ScheduledTime]) -> str:
 
 
 def _clock_change(before: str, after: str) -> str:
-    """People wonder why a run in UTC, or in their own zone, comes an hour earlier from then on."""
+    """Describe a change of UTC offset between two times, which explains why runs shift in other zones."""
     offsets = [datetime.fromisoformat(time).utcoffset() or timedelta() for time in (before, after)]
     minutes = round((offsets[1] - offsets[0]).total_seconds() / 60)
     if not minutes:
@@ -55,7 +55,7 @@ def _clock_change(before: str, after: str) -> str:
 
 
 def decision_rows(decisions: Iterable[ScheduleLogEntry]) -> list[tuple[str, Text, str]]:
-    """Due time, what became of it, and why. Of several that say the same the last one, with their number."""
+    """Return rows of (scheduled time, outcome, reason). A repeated decision shows its last time and a count."""
     rows = []
     for line in decisions:
         what, texts = line.what, [line.reason]
@@ -76,7 +76,7 @@ def decision_rows(decisions: Iterable[ScheduleLogEntry]) -> list[tuple[str, Text
 
 
 def recovery_hints(schedule: Schedule, decisions: Sequence[ScheduleLogEntry]) -> list[str]:
-    """Commands for the newest decision, if it should have gone well, or for the run that waits and is in its way."""
+    """Suggest commands for a schedule whose latest decision went wrong, or whose waiting run blocks it."""
     newest = decisions[0]
     started = next((each for each in decisions if each.what == "started"), None)
     if schedule.waiting and started is not None and started.status is None:
@@ -101,7 +101,7 @@ def recovery_hints(schedule: Schedule, decisions: Sequence[ScheduleLogEntry]) ->
 
 
 def last_text(schedule: Schedule) -> str:
-    """`completed 3 h ago`: the last decision."""
+    """Describe the latest decision, such as `completed 3 h ago`."""
     without, run = schedule.last_without_run, schedule.last_run
     if without is not None:
         return f"{without.what} {age_text(without.until or without.time)}"
@@ -111,7 +111,7 @@ def last_text(schedule: Schedule) -> str:
 
 
 def time_until_text(time: str, now: datetime) -> str:
-    """`in 3 h`: the same in every zone."""
+    """Return a relative time such as `in 3 h`, which is the same in every zone."""
     seconds = (datetime.fromisoformat(time) - now).total_seconds()
     for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
         if seconds >= size:
@@ -120,7 +120,10 @@ def time_until_text(time: str, now: datetime) -> str:
 
 
 def starts_text(scheduled_times: Sequence[ScheduledTime], now: datetime) -> str:
-    """When the first one may start: `in 3 h`; `in 3 h (closed)` if it will be skipped then; empty: there is none."""
+    """Return when the next run may start: `in 3 h`, or `in 3 h (closed)` if it will be skipped.
+
+    The result is empty if there is no next run.
+    """
     if not scheduled_times:
         return ""
     text = time_until_text(scheduled_times[0].starts_at or scheduled_times[0].time, now)
@@ -136,7 +139,7 @@ def backlog_text(schedule: Schedule) -> str:
 
 
 def schedule_status_lines(schedule: Schedule) -> list[str]:
-    """What is to be known of one beside its due times, a sentence each."""
+    """Return one sentence for each notable condition: paused, at risk, failing, backlogged or waiting."""
     lines = []
     if schedule.paused is not None:
         reason = f": {schedule.paused['reason']}" if schedule.paused["reason"] else ""

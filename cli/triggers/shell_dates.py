@@ -1,4 +1,4 @@
-"""`date +%F` and the like in a command, as an expression over the due time of a schedule."""
+"""Translates shell commands such as `date +%F` into expressions over a schedule's scheduled time."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.features.triggers.recurrence.errors import WhenInvalid
 from node.features.triggers.recurrence.zones import read_zone
 
 _FORMAT_SHORTHANDS: Final = {"F": "%Y-%m-%d", "D": "%m/%d/%y", "R": "%H:%M"}
-# The same in every program and language. Seconds are not: cron starts a little late.
+# Directives that give the same output in every program and locale. Seconds do not, because cron starts late.
 _PORTABLE_DIRECTIVES: Final = frozenset("YyGmdjHMVUWuw")
 _NAMED_DAYS: Final = {"now": 0, "today": 0, "yesterday": -1, "tomorrow": 1}
 _GNU_OFFSET: Final = re.compile(
@@ -24,18 +24,20 @@ _UNITS: Final = {"M": "minute", "H": "hour", "d": "day", "w": "week", "m": "mont
 
 
 class ShellDate(NamedTuple):
-    """What a `date` command prints."""
+    """The expression that is equivalent to a `date` command."""
 
     expression: str
-    parts: frozenset[str]  # of the time, by the letters of strftime
-    is_number: bool  # always a number without a zero before it
+    parts: frozenset[str]  # The strftime directives that it uses.
+    is_number: bool  # The output is always a number with no leading zero.
 
 
 def read_date(
     command: str, variables: Mapping[str, str], *, command_zone: str, zone: str, day_max: int
 ) -> ShellDate:
-    """`clocks`: the zone of the machine, unless the command says another. `zone`: that of the schedule, whose due times
-    are up to the day `day_max` of a month. Raises ShellUnclear where the expression would not give exactly the same.
+    """Translate a `date` command. Raises `UnsupportedShellSyntax` if no expression would give exactly the same output.
+
+    `command_zone` is the machine's time zone, which the command may override. `zone` is the schedule's time zone, and
+    `day_max` is the latest day of the month on which it runs.
     """
     words = read_command(command, variables).words
     while words and words[0].startswith("TZ="):
@@ -69,7 +71,7 @@ def read_date(
 
 
 def zone_name(name: str) -> str:
-    """That of a zone as TZ has it. Raises WhenInvalid."""
+    """Return the canonical zone name for a `TZ` value. Raises `WhenInvalid` if it is unknown."""
     key = read_zone(name.removeprefix(":")).key
     return "UTC" if key.removeprefix("Etc/") in ("UTC", "UCT", "Universal", "Zulu") else key
 
@@ -108,5 +110,5 @@ def _date(pattern: str, amount: int, unit: str, command_zone: str, zone: str) ->
 
 
 def _quoted(text: str) -> str:
-    """As expressions write a text, in a form that needs no escapes in JSON where there is one."""
+    """Return an expression string literal, using single quotes where possible to avoid escapes in JSON."""
     return json.dumps(text) if "'" in text or "\\" in text or not text.isprintable() else f"'{text}'"

@@ -1,6 +1,7 @@
-"""The words of a command as a POSIX shell reads it: quotes, variables, `$(…)`, redirections. Nothing is run.
+"""Splits a command into words as a POSIX shell does, without running anything.
 
-`shlex` knows no `$(…)`, and cannot tell '$x' from "$x".
+It handles quotes, variables, `$(…)` and redirections. `shlex` does not support `$(…)`, and cannot distinguish '$x' from
+"$x".
 """
 
 from __future__ import annotations
@@ -14,29 +15,29 @@ _SPECIAL_PARAMETER: Final = re.compile(r"\$[0-9@*#?$!-]")
 _FD_DUPLICATION: Final = re.compile(r"\d*>&\s*(?:\d+|-)")
 _OUTPUT_REDIRECT: Final = re.compile(r"(?:\d*|&)>[>|]?\s*")
 _WORD_DELIMITERS: Final = frozenset(" \t\r\n;|&()<>")
-# For private use, so that no text has them. Python's strings may hold them, and they are no blanks.
+# Private-use code points do not occur in normal text, are valid in Python strings, and are not whitespace.
 _FIRST_PLACEHOLDER: Final = 0xE000
 
 
 class UnsupportedShellSyntax(ValueError):
-    """What the shell would do cannot be told. The text goes on after `the command`."""
+    """The shell's behaviour cannot be determined. The message continues a sentence that starts with `the command`."""
 
 
 class ShellCommand(NamedTuple):
-    """One command. Where its output goes is left out."""
+    """One parsed command, without its output redirections."""
 
-    words: list[str]  # each $(…) in them is a mark, one character
-    substitutions: dict[str, str]  # what stands between its brackets, by the mark
+    words: list[str]  # Each $(…) is replaced by one placeholder character.
+    substitutions: dict[str, str]  # The command that each placeholder replaces.
 
 
 def read_command(text: str, variables: Mapping[str, str]) -> ShellCommand:
-    """Raises ShellUnclear, also for several commands and for a variable that is not given."""
+    """Parse one command. Raises `UnsupportedShellSyntax`, including for multiple commands and unknown variables."""
     reader = _Reader(text, variables)
     return ShellCommand(reader.words(), reader.substitutions)
 
 
 def hide_placeholders(text: str) -> str:
-    """For people."""
+    """Replace placeholder characters with `$(…)`, for display."""
     return re.sub("[\ue000-\uf8ff]", "$(…)", text)
 
 
@@ -80,7 +81,7 @@ class _Reader:
         return word
 
     def _piece(self) -> str:
-        """Of a word, outside of quotes or with them."""
+        """Read the next quoted or unquoted part of a word."""
         char = self._peek()
         if char == "'":
             end = self._text.find("'", self._position + 1)
@@ -100,7 +101,7 @@ class _Reader:
         return piece
 
     def _read_char(self, *, in_quotes: bool) -> str:
-        """One character, or what stands for others."""
+        """Read one character, escape sequence or expansion."""
         char = self._peek()
         if char in "$`":
             return self._read_expansion()

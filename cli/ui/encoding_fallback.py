@@ -1,6 +1,4 @@
-"""Text on a terminal, or for a program, that takes other characters than UTF-8 has: what it has none for gets a
-stand-in, and no command fails by it.
-"""
+"""Replaces characters that a non-UTF-8 output stream cannot encode, so that printing never fails."""
 
 from __future__ import annotations
 
@@ -12,11 +10,11 @@ from typing import Final
 _ASCII_FALLBACKS: Final = str.maketrans("✓✗■▶◷–·…×└━→", "+x#>~-..x+->")
 _HANDLER: Final = "thaiyyal.stand_in"
 _ASCII: Final = "thaiyyal_ascii"
-"""click takes a stream in `ascii` for one that nobody has set up, and writes UTF-8 to it."""
+"""An alias for ASCII. click assumes that an `ascii` stream is misconfigured, and writes UTF-8 to it."""
 
 
 def install_encoding_fallback() -> None:
-    """For standard output and error, from now on."""
+    """Enable the replacement on standard output and standard error."""
     codecs.register_error(_HANDLER, _replace_character)
     codecs.register(_find_codec)
     for stream in (sys.stdout, sys.stderr):
@@ -26,20 +24,20 @@ def install_encoding_fallback() -> None:
 
 
 def is_unicode(encoding: str | None) -> bool:
-    """Whether there is no character that it does not have."""
+    """Return whether the encoding can represent every character."""
     return encoding is None or codecs.lookup(encoding).name.startswith("utf-")
 
 
 def _replace_character(error: UnicodeError) -> tuple[str | bytes, int]:
-    """As wide as the character is, so that columns stay where they are."""
+    """Return a replacement of the same display width, so that columns stay aligned."""
     if not isinstance(error, UnicodeEncodeError):
         raise error
     character = error.object[error.start]
-    if "\udc80" <= character <= "\udcff":  # a byte of a file's name, as Python keeps it
+    if "\udc80" <= character <= "\udcff":  # A surrogate-escaped byte of a file name.
         return bytes([ord(character) - 0xDC00]), error.start + 1
     replacement = character.translate(_ASCII_FALLBACKS)
     if not replacement.isascii():
-        from rich.cells import cell_len  # of no use to most commands that are short
+        from rich.cells import cell_len  # Most short commands never need Rich.
 
         replacement = "?" * cell_len(character)
     return replacement, error.start + 1

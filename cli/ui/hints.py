@@ -1,4 +1,4 @@
-"""Commands that are printed to be pasted ask the node that the present command has asked."""
+"""Adjusts suggested commands so that, when pasted, they use the same program and node as the current command."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ import click
 from node.interpreter import single_file
 
 ARGUMENTS_KEY: Final = "cli.ui.hints.typed"
-"""Of the context: the arguments of the present command."""
+"""The click context key for the arguments of the current command."""
 NODE_OPTION_KEY: Final = "cli.ui.hints.asked"
-"""Of the context: what was typed as --node; also when the command itself has ended, as by an error."""
+"""The click context key for the value of `--node`. It outlives the command, so error handlers can read it."""
 
-# One that names its node already is left alone.
+# Commands that already have --node do not match.
 _COMMAND: Final = re.compile(r"(?<![\w/=-])thaiyyal-node((?: [a-z]+(?:-[a-z]+)*)+)(?!.* --node)")
 _NAME: Final = re.compile(r"(?<![\w/='-])thaiyyal-node(?= [a-z]|\)\")")
 
 
 def program_name() -> str:
-    """As a person here calls this command: by its path, where the PATH does not lead to it."""
+    """Return the name by which the user can run this program, which is its path if it is not on the PATH."""
     called = sys.argv[0]
     name = os.path.basename(called)
     if not single_file() or name.endswith(".py"):
@@ -38,7 +38,7 @@ def program_name() -> str:
 
 
 def with_program_name(text: str) -> str:
-    """The text with the name of the single file in each command, which is seldom `thaiyyal-node`."""
+    """Replace `thaiyyal-node` in suggested commands with the single-file executable's actual name."""
     if not single_file():
         return text
     called = shlex.quote(program_name())
@@ -46,10 +46,11 @@ def with_program_name(text: str) -> str:
 
 
 def with_node(text: str, addresses: Sequence[str] | None = None) -> str:
-    """The text with THAIYYAL_NODE before each command that asks a node, and with the command as it is called.
+    """Prefix each suggested command that calls a node with `THAIYYAL_NODE=…`, and fix the program name.
 
-    Without `addresses` it is what was typed as --node; a variable is still there when the command is pasted. `leave` is
-    about the node that it asks, so whoever prints it names that.
+    `addresses` defaults to the value of `--node`. An address from the environment needs no prefix, because it is still
+    set when the command is pasted. `leave` acts on the node that it calls, so its callers must name the node
+    themselves.
     """
     return with_program_name(_with_node(text, addresses))
 
@@ -80,7 +81,7 @@ def _with_node(text: str, addresses: Sequence[str] | None) -> str:
 
 
 def repeat_command_with(option: str, value: str) -> str:
-    """The present command as it was typed, but for one option."""
+    """Return the current command line with one option set to a new value."""
     words: list[str] = []
     is_value = False
     for word in click.get_current_context().meta[ARGUMENTS_KEY]:
@@ -88,5 +89,5 @@ def repeat_command_with(option: str, value: str) -> str:
             is_value = not is_value
         elif not word.startswith(f"{option}="):
             words.append(word)
-    index = words.index("--") if "--" in words else len(words)  # behind it there are no options
+    index = words.index("--") if "--" in words else len(words)  # Options must precede `--`.
     return with_program_name(f"thaiyyal-node {shlex.join([*words[:index], option, value, *words[index:]])}")

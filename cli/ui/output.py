@@ -1,9 +1,9 @@
-"""Printing: rich tables, progress and colours on a terminal, plain lines elsewhere, JSON for programs.
+"""Prints results: tables, progress and colours on a terminal, plain lines elsewhere, and JSON for programs.
 
-Results go to standard output, everything about the way there to standard error.
+Results go to standard output. Progress and notes go to standard error.
 
-No line is broken here at the width of the terminal, which wraps it by itself: a command, a link or an id that goes on
-in the next row is still copied as it is. Only sentences in tables are wrapped, between words.
+Long lines are left for the terminal to wrap, so that commands, links and ids can be copied intact. Only prose in table
+cells is wrapped here, at word boundaries.
 """
 
 from __future__ import annotations
@@ -53,72 +53,72 @@ SYMBOLS: Final = {
     "waiting": "◷",
     "skipped": "–",
 }
-# A screen shows so many steps; of longer workflows the ones that matter now.
+# The most steps on screen. A longer workflow shows its active steps first.
 _shown_steps_max: Final = 24
-# And of a step in a loop so many items; a file or a pipe gets all.
+# Times less than this far ahead show seconds. `_items_max` limits loop items per step, on a terminal only.
 _seconds_shown_s: Final = 300
 _items_max: Final = 20
-# Of tables that go to a file or a pipe; there is no screen to fit.
+# The table width for files and pipes.
 _plain_width: Final = 160
-# Control characters that JSON lets stand, and that some terminals obey.
+# Control characters that JSON does not escape, and that some terminals interpret.
 _C1_CONTROLS: Final = re.compile("[\x80-\x9f]")
 
 
 class _Console(Console):
-    """What users wrote is text in it, never markup."""
+    """A console that treats all text literally, so that user content is never parsed as markup."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(highlight=False, markup=False, emoji=False, **options)
 
     def on_broken_pipe(self) -> None:
-        """Rich would end the process with status 1; main.py knows what it means that a reader has left."""
+        """Raise the error for main.py to handle. By default, Rich would exit with status 1."""
         raise BrokenPipeError
 
 
 def out_console() -> Console:
-    """Standard output."""
+    """Return a console for standard output."""
     width = None if sys.stdout.isatty() else _plain_width
     return _Console(soft_wrap=True, width=width)
 
 
 def err_console() -> Console:
-    """Standard error, in the same way."""
+    """Return a console for standard error."""
     return _Console(stderr=True, soft_wrap=True)
 
 
 def live_console(*, stderr: bool = False) -> Console:
-    """For a picture that is drawn again and again in its place: its lines have to fit, so they are cut."""
+    """Return a console for displays that are redrawn in place, whose lines are cropped to fit the screen."""
     return _Console(stderr=stderr)
 
 
 def print_json(document: Any) -> None:
-    """One JSON document, indented on a terminal, on one line elsewhere."""
+    """Print a JSON document, indented on a terminal and on one line elsewhere."""
     print_json_line(document, indent=2 if sys.stdout.isatty() else None)
 
 
 def print_json_line(document: Any, *, indent: int | None = None) -> None:
-    """One JSON document on one line, also on a terminal."""
+    """Print a JSON document, on one line unless `indent` is given."""
     click.echo(printable_json(document, indent=indent))
 
 
 def printable_json(document: Any, *, indent: int | None = None) -> str:
-    """With nothing that a terminal would obey."""
+    """Serialize to JSON, escaping every character that a terminal could interpret."""
     text = json_text(document, indent=indent)
     return text if text.isascii() else _C1_CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 def json_text(value: Any, *, indent: int | None = None, file: Callable[[Any], Any] = in_json) -> str:
-    """As JSON, `file` being how it shows files; what standard output has no character for is an escape."""
+    """Serialize to JSON, converting files with `file`. Non-ASCII is escaped if standard output is not Unicode."""
     return json.dumps(value, ensure_ascii=not is_unicode(sys.stdout.encoding), indent=indent, default=file)
 
 
 def note(text: str) -> None:
-    """A line about what is going on, on standard error. Its commands ask the same node."""
+    """Print a note on standard error. Commands in it are adjusted to call the current node."""
     err_console().print(with_node(text))
 
 
 def report_result(text: str, document: Any, *, as_json: bool) -> None:
-    """What a change has done: a sentence for people, or for programs the object as it is after that."""
+    """Report a change: print `text` as a note, or the updated object if `as_json` is set."""
     if as_json:
         print_json(document)
     else:
@@ -129,28 +129,28 @@ _CONTROLS: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f]+")
 
 
 def strip_control_chars(text: str) -> str:
-    """What somebody else wrote, such as a server in an error: it cannot clear the screen or paint it."""
+    """Replace control characters in untrusted text with spaces, so that it cannot manipulate the terminal."""
     return _CONTROLS.sub(" ", text)
 
 
 def one_line(text: str) -> str:
-    """The same where one line is one thing."""
+    """Replace control characters, line breaks and tabs with spaces."""
     return " ".join(strip_control_chars(text).splitlines()).replace("\t", " ")
 
 
 def abbreviate_list(names: Iterable[str]) -> str:
-    """`A, B, C and 9 more`, each once."""
+    """Format distinct names as `A, B, C and 9 more`."""
     unique = list(dict.fromkeys(name or "(without a name)" for name in names))
     return ", ".join(unique[:3]) + (f" and {len(unique) - 3} more" if len(unique) > 3 else "")
 
 
 def status_text(status: str) -> Text:
-    """A status in its colour."""
+    """Return the status styled with its colour."""
     return Text(status, style=COLOURS.get(status, ""))
 
 
 def age_text(moment: str | None, now: datetime | None = None) -> str:
-    """`12 s ago` of an RFC 3339 time."""
+    """Format an RFC 3339 timestamp as an age, such as `12 s ago`."""
     if moment is None:
         return ""
     seconds = max(0.0, ((now or datetime.now(UTC)) - datetime.fromisoformat(moment)).total_seconds())
@@ -161,8 +161,10 @@ def age_text(moment: str | None, now: datetime | None = None) -> str:
 
 
 def range_text(earliest: str, latest: str, now: datetime | None = None) -> str:
-    """`14:05 to 14:20` of two RFC 3339 times, on this machine's clock: with seconds where these are near, and with
-    the day where that is another."""
+    """Format two RFC 3339 timestamps as a local time range, such as `14:05 to 14:20`.
+
+    Seconds are included if the range ends soon, and the date if it is on another day.
+    """
     now = (now or datetime.now(UTC)).astimezone()
     first, last = datetime.fromisoformat(earliest).astimezone(), datetime.fromisoformat(latest).astimezone()
     clock = "%H:%M:%S" if (last - now).total_seconds() < _seconds_shown_s else "%H:%M"
@@ -172,7 +174,7 @@ def range_text(earliest: str, latest: str, now: datetime | None = None) -> str:
 
 
 def duration_text(started: str | None, finished: str | None) -> str:
-    """`1.25 s` between two RFC 3339 times; to now without the second."""
+    """Format the time between two RFC 3339 timestamps, such as `1.25 s`. `finished` defaults to now."""
     if not started:
         return ""
     end = datetime.fromisoformat(finished) if finished else datetime.now(UTC)
@@ -195,13 +197,13 @@ def _seconds_text(seconds: float) -> str:
 
 
 def value_text(value: Any, *, width: int = 100) -> str:
-    """A JSON value on one line, cut to `width`."""
+    """Format a value as one line of JSON, truncated to `width`."""
     text = json_text(value, file=_file_preview)
     return text if len(text) <= width else f"{text[: width - 1]}…"
 
 
 def _file_preview(value: Any) -> dict[str, str]:
-    """People see of a file only how it begins."""
+    """Return the JSON form of a file, shortened to its first bytes and its size."""
     shown = in_json(File(value[:24], value.type, value.name))
     if len(value) > 24:
         shown["$bytes"] += f"… ({size_text(len(value))})"
@@ -209,7 +211,7 @@ def _file_preview(value: Any) -> dict[str, str]:
 
 
 class _MinWidthTable(Table):
-    """A table that is never narrower than what has to stay whole: beyond the screen, the terminal wraps its rows."""
+    """A table that never shrinks below `needed_width`. On a narrower screen, the terminal wraps its rows."""
 
     needed_width: int = 0
 
@@ -217,7 +219,7 @@ class _MinWidthTable(Table):
         width = max(options.max_width, self.needed_width)
         spare = width - self.needed_width
         for column in self.columns:
-            if column.overflow == "ellipsis":  # else rich takes from all columns alike
+            if column.overflow == "ellipsis":  # Otherwise Rich shrinks all columns equally.
                 least = column.min_width or 0
                 column.max_width = least + spare
                 spare -= min(spare, max(0, max(map(cell_len, map(str, column.cells)), default=0) - least))
@@ -233,8 +235,11 @@ def plain_table(
     drops: Sequence[str] = (),
     whole: Collection[str] = (),
 ) -> Table:
-    """A table without frames. Where the screen of `width` is too narrow, columns of `drops` are left out: first those
-    that say nothing, then in their order. Some columns may be cut, unless they are in `whole`."""
+    """Return a table without borders.
+
+    If it does not fit in `width`, the columns in `drops` are omitted: first those without information, then in the
+    given order. The `_TRUNCATED_COLUMNS` may be shortened unless they are in `whole`.
+    """
     table = _MinWidthTable(title=title, title_justify="left", box=None, pad_edge=False, header_style="bold")
     lines = [[cell if isinstance(cell, Text) else one_line(str(cell)) for cell in row] for row in rows]
     widths = [_min_column_width(heading, lines, position, whole) for position, heading in enumerate(headings)]
@@ -258,21 +263,20 @@ def plain_table(
     return table
 
 
-# Sentences: on a narrow screen they go on in the next line.
+# Columns of prose, which wrap on a narrow screen.
 _WRAPPED_COLUMNS: Final = frozenset(("DETAIL", "ABOUT"))
 _wrapped_width_min: Final = 24
-# Of these a part says enough when the screen is narrow; all others are shown whole.
+# Columns that may be truncated on a narrow screen. All others are shown in full.
 _TRUNCATED_COLUMNS: Final = frozenset(("RESULT", "ERROR", "VALUE", "NAME"))
 _cut_width_min: Final = 12
 _GAP: Final = 2  # between columns
-# What somebody copies out of a sentence although it has spaces: a command, or a path.
+# Matches a command or a path with spaces, which must not be wrapped because users copy it.
 _COPYABLE: Final = re.compile(r"(?<!\S)`?(?:thaiyyal-node |[.~]{0,2}/\S.* )")
 
 
 def _min_column_width(
     heading: str, lines: Sequence[Sequence[str | Text]], position: int, whole: Collection[str]
 ) -> int:
-    """What a column must have."""
     widest = max([len(heading), *(cell_len(str(line[position])) for line in lines)])
     if heading in _TRUNCATED_COLUMNS and heading not in whole:
         return min(widest, _cut_width_min)
@@ -291,7 +295,7 @@ def _columns_that_fit(
     width: int,
     drops: Sequence[str],
 ) -> list[int]:
-    """The positions of the columns that are kept."""
+    """Return the indexes of the columns to show."""
     visible = dict(zip(headings, widths, strict=True))
     uninformative = [
         heading
@@ -312,7 +316,7 @@ def print_table(
     drops: Sequence[str] = (),
     whole: Collection[str] = (),
 ) -> None:
-    """The table on a terminal; tab-separated lines without a heading elsewhere, for cut and awk."""
+    """Print a table on a terminal. Elsewhere, print tab-separated rows without a header, for `cut` and `awk`."""
     if sys.stdout.isatty():
         console = out_console()
         console.print(plain_table(headings, rows, width=console.width, drops=drops, whole=whole))
@@ -322,13 +326,14 @@ def print_table(
 
 
 class StepCount:
-    """Which steps have run, and how often those in loops: fed with events, or with the steps of an execution."""
+    """Counts the steps that have run and their loop iterations, from events or from an execution's steps."""
 
     def __init__(self, steps: Iterable[Step] = ()) -> None:
         self._ran: set[str] = set()
         self._failed: set[str] = set()
         self._loop_runs: Counter[str] = Counter()
-        self._outside: set[str] = set()  # of loops; or in one that is summed up, whose runs nobody counts
+        # Steps outside loops, or in summarized loops whose iterations are not counted.
+        self._outside: set[str] = set()
         for step in steps:
             if step.status == "completed":
                 self._add(step.id, step.path)
@@ -336,7 +341,7 @@ class StepCount:
                 self._failed.add(step.id)
 
     def update(self, event: Event) -> None:
-        """Take in one event."""
+        """Update the counts from an event."""
         if event.step is not None and event.type in ("step_completed", "dead_letter_resolved"):
             self._add(event.step, event.path)
         elif event.step is not None and event.type == "step_failed":
@@ -353,12 +358,12 @@ class StepCount:
             self._outside.add(step)
 
     def text(self, execution: Execution) -> str:
-        """`14 steps, 1 skipped`, `3 steps, 1 in a loop: 12 runs`; `5 of 14 steps` before the end, or without one."""
+        """Summarize the counts, such as `14 steps, 1 skipped`, or `5 of 14 steps` if it has not completed."""
         total, ran = execution.steps_total, len(self._ran) or execution.steps_done
         if execution.status != "completed":
             return f"{ran} of {total} steps"
         parts = [f"{total} step{'' if total == 1 else 's'}"]
-        failed = len(self._failed - self._ran)  # what follows them went on
+        failed = len(self._failed - self._ran)  # The execution continued after these.
         if failed:
             parts.append(f"{failed} failed")
         if ran + failed < total:
@@ -370,7 +375,7 @@ class StepCount:
 
 
 def print_execution(execution: Execution, *, steps: bool = False, count: StepCount | None = None) -> None:
-    """An execution for people. `count`: of one that was followed."""
+    """Print an execution. `count` holds the step counts that were collected while following it, if any."""
     console = out_console()
     line = Text.assemble(
         (execution.id, "bold"),
@@ -427,7 +432,7 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
 
 
 def usage_text(usage: Usage) -> str:
-    """What an execution has used, in one line."""
+    """Format an execution's resource usage on one line."""
     parts = [f"{usage.wall_s:.3f} s", f"CPU {usage.cpu_s:.3f} s"]
     if usage.memory_peak_bytes:
         parts.append(f"memory {size_text(usage.memory_peak_bytes)}")
@@ -440,12 +445,12 @@ def usage_text(usage: Usage) -> str:
 
 
 def meters_text(meters: Mapping[str, float]) -> str:
-    """`1834 llm_tokens, 0.5 pages`."""
+    """Format meter totals, such as `1834 llm_tokens, 0.5 pages`."""
     return ", ".join(f"{amount:.15g} {name}" for name, amount in meters.items())
 
 
 def size_text(size: float) -> str:
-    """Bytes for people."""
+    """Format a byte count in binary units."""
     for unit in ("bytes", "KiB", "MiB"):
         if size < 1024:
             return f"{size:.0f} {unit}" if unit == "bytes" else f"{size:.1f} {unit}"
@@ -459,8 +464,10 @@ def _result_text(value: Any) -> str:
 
 
 def steps_table(execution: Execution, *, items_max: int | None = None) -> Table:
-    """One line per step, with its result when it has one. Of a step in a loop `items_max` items, those that did not
-    end well first, and how many more there are."""
+    """Return a table with one row for each step and its result.
+
+    A step in a loop shows at most `items_max` items, preferring unsuccessful ones, and the number omitted.
+    """
     rows: list[tuple[Any, ...]] = []
     for steps in _by_id(execution.steps or ()):
         shown_steps, more = steps, len(steps) - (items_max or len(steps))
@@ -503,7 +510,7 @@ def _step_row(execution: Execution, step: Step) -> tuple[Any, ...]:
 
 
 class _LoopItemStates:
-    """What has become of a step in a loop, for each item. Counted as it comes: there may be 100,000."""
+    """The state of a loop step for each item. Counts are updated incrementally, as there may be 100,000 items."""
 
     def __init__(self) -> None:
         self.states: dict[tuple[int, ...], str] = {}  # by loop path
@@ -525,7 +532,7 @@ class _LoopItemStates:
 
 
 class StepBoard:
-    """The live picture of an execution: fed with events, drawn by rich. Knows nothing of where events come from."""
+    """A live Rich display of an execution's steps. The caller feeds it events from any source."""
 
     def __init__(self, execution_id: str, steps: Sequence[tuple[str, str]]) -> None:
         from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
@@ -535,7 +542,7 @@ class StepBoard:
         self._types = dict(steps)
         self._states: dict[str, str] = dict.fromkeys(self._types, "pending")
         self._notes: dict[str, str] = {}
-        self._items: dict[str, _LoopItemStates] = {}  # of steps in loops
+        self._items: dict[str, _LoopItemStates] = {}  # For steps in loops.
         self._times: dict[str, tuple[str | None, str | None]] = {}
         self._progress = Progress(
             TextColumn("{task.description}"),
@@ -546,7 +553,7 @@ class StepBoard:
         self._bar = self._progress.add_task(f"execution {execution_id}", total=len(self._types) or None)
 
     def update(self, event: Event) -> None:
-        """Take in one event."""
+        """Update the display's state from an event."""
         kind = event.type
         if kind.startswith("execution_"):
             status = kind.removeprefix("execution_")
@@ -578,7 +585,7 @@ class StepBoard:
             self._notes[step] = text
 
     def _update_item(self, event: Event, step: str, state: str | None) -> None:
-        """A step in the body of a loop, for one of its items."""
+        """Update a step in a loop body for one item."""
         items = self._items.setdefault(step, _LoopItemStates())
         items.update(event.path, state)
         settled, failed, count = items.settled, items.counts["failed"], len(items.states)
@@ -588,7 +595,7 @@ class StepBoard:
         self._times[step] = (started, event.time if settled == count else None)
 
     def _name(self, step: str) -> str:
-        """Steps in the body of a loop stand below it, one level further in."""
+        """Return the step's name, indented by its loop depth."""
         depth = self._items[step].depth if step in self._items else 0
         return "  " * (depth - 1) + "└ " + step if depth else step
 
@@ -646,7 +653,7 @@ _STATE_AFTER = {
 
 
 def event_detail_text(event: Event) -> str:
-    """What an event says beside its type, in a few words."""
+    """Summarize an event's details in a few words."""
     detail = event.detail
     message = detail.get("message") or detail.get("reason")
     if event.type == "execution_migrated":
@@ -704,7 +711,7 @@ def _waiting_note(event: Event) -> str:
 
 
 def event_line(event: Event) -> str:
-    """An event on one line, for output that is no terminal."""
+    """Format an event on one line, for output that is not a terminal."""
     step = event.step or ""
     if event.path:
         step += "".join(f"[{index}]" for index in event.path)
@@ -713,5 +720,5 @@ def event_line(event: Event) -> str:
 
 
 def event_object(event: Event) -> dict[str, Any]:
-    """An event for --json: what is not set is left out."""
+    """Convert an event for `--json`, omitting empty fields."""
     return {name: value for name, value in asdict(event).items() if value not in (None, (), {})}

@@ -47,9 +47,8 @@ class WaitNotices:
 
     def show(self, key: Hashable, text: str, to_change: str = "") -> None:
         """Print a notice and its remedy, unless a notice with this key was printed."""
-        from cli.ui.output import (
-            one_line,  # `start` imports this module, and must not load rich or the client.
-        )
+        # `start` imports this module, and must not load rich or the client.
+        from cli.ui.output import one_line
 
         if key in self._printed:
             return

@@ -1,4 +1,4 @@
-"""The way of a workflow's classes, for people: `workflows show ID --data`."""
+"""Formats the flow of classified data through a workflow, for `workflows show ID --data`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _KINDS: Final = {
 
 
 def data_flow_lines(flow: DataFlow) -> Iterator[str]:
-    """A paragraph for each class. Steps of a sub-workflow are called `step/its step`."""
+    """Yield one paragraph for each data class. A sub-workflow's step is named `parent step/child step`."""
     flows = list(_walk_flows(flow, ""))
     subjects = [
         f"{text} (in {prefix[:-1]})" if prefix else text for prefix, each in flows for text in each.subjects
@@ -35,7 +35,7 @@ def data_flow_lines(flow: DataFlow) -> Iterator[str]:
 
 
 def data_flow_warnings(flow: DataFlow) -> list[str]:
-    """Of it and its sub-workflows."""
+    """Return the warnings of the workflow and its sub-workflows."""
     return [
         f"{each.workflow}: {text}" if prefix else text
         for prefix, each in _walk_flows(flow, "")

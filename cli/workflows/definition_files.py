@@ -1,4 +1,4 @@
-"""Workflow files that are read in order to be compared or written again, in the encoding that they have."""
+"""Checks and normalizes workflow files for comparison, and rewrites them in their original encoding."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from thaiyyal.files import from_json, to_json
 
 FORMS: Final[dict[str, SourceFormat]] = {".json": "json", ".yaml": "yaml", ".yml": "yaml"}
 _depth_max: Final = 100
-"""As a node; trees are walked by recursion."""
+"""The nesting limit, which matches the node's. Trees are walked recursively."""
 
 
 def form_of(path: str | Path) -> SourceFormat | None:
-    """What its name says."""
+    """Return the format that a file's extension indicates, if any."""
     return FORMS.get(Path(path).suffix.lower())
 
 
 def check_workflow(path: str, source: WorkflowSource) -> None:
-    """Raises NoDocument for what is not meant as a workflow, or too deep to be one."""
+    """Raise `InvalidDocumentFile` if the document is not a workflow or is nested too deeply."""
     if not is_workflow(source.value):
         raise InvalidDocumentFile(path, "it is no workflow: it has no `nodes`", None)
     level = [source.value]
@@ -38,12 +38,15 @@ def check_workflow(path: str, source: WorkflowSource) -> None:
 
 
 def is_workflow(value: Any) -> bool:
-    """Whether it is meant as one. Language level 1 reads keys in any letter case."""
+    """Return whether the value has a `nodes` key. Case is ignored, as it is in language version 1."""
     return isinstance(value, dict) and any(name.lower() == "nodes" for name in value)
 
 
 def normalized_tree(path: str, json_text: str) -> Tree:
-    """As the client sends it and reads it back, which spells `1.50` as `1.5`. Raises NoDocument."""
+    """Return the definition as it would be after a round trip through the client, where `1.50` becomes `1.5`.
+
+    Raises `InvalidDocumentFile` if a number is out of range.
+    """
     try:
         return payload_tree(from_json(json_text))
     except ValueError:
@@ -53,12 +56,12 @@ def normalized_tree(path: str, json_text: str) -> Tree:
 
 
 def payload_tree(payload: Any) -> Tree:
-    """Of a registered workflow."""
+    """Convert the payload of a registered workflow to a tree."""
     return dict(parse_tree(to_json(payload)) or {})
 
 
 def write_preserving_encoding(path: Path, text: str, model: bytes) -> None:
-    """All of it or nothing, with the encoding, byte-order mark and line ends of `model`."""
+    """Write a file atomically, with the encoding, byte-order mark and line endings of `model`."""
     encoding, mark_length = encoding_of(model)
     old = model.decode(encoding, "replace")
     end = "\r\n" if 2 * old.count("\r\n") > old.count("\n") else "\n"

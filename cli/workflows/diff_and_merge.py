@@ -1,4 +1,4 @@
-"""`workflows diff` and `workflows merge`, for people and as Git's drivers."""
+"""The `workflows diff` and `workflows merge` commands, which also work as Git drivers."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ from thaiyyal.models import parse_compatibility
 _COLOURS: Final = {"+": "green", "-": "red", "~": "yellow", "!": "red"}
 _SIGNS: Final = {"added": "+", "removed": "-", "changed": "~"}
 _context_chars_max: Final = 60
-"""Of what two values have in common, before and behind their difference. What differs is never cut."""
+"""The most unchanged characters shown before and after a difference. The difference is never truncated."""
 
 
 @click.command("diff")
@@ -103,7 +103,7 @@ class _Side(NamedTuple):
 
 
 def _is_file(name: str) -> bool:
-    """By its form alone, so that a stray file never stands in for a registered workflow."""
+    """Return whether the name looks like a path. The disk is ignored, so a stray file cannot shadow a workflow."""
     return name == "-" or "/" in name or "\\" in name or form_of(name) is not None
 
 
@@ -130,7 +130,7 @@ def _with_pins(side: _Side, addresses: list[str]) -> _Side:
 
 
 async def with_resolved_packages(client: Client, tree: Tree) -> Tree:
-    """With the versions of packages that a file would get now; as it is, if it is invalid."""
+    """Return the definition with the package versions that registration would pin, or unchanged if it is invalid."""
     try:
         response = await client.validate(json_of(tree))
     except ApiError as refusal:
@@ -141,19 +141,19 @@ async def with_resolved_packages(client: Client, tree: Tree) -> Tree:
 
 
 def with_packages(tree: Tree, versions: Tree) -> Tree:
-    """They stand first, as in what is registered."""
+    """Return the definition with `packages` as its first key, as in a registered workflow."""
     return {"packages": versions} | {key: value for key, value in tree.items() if key != "packages"}
 
 
 async def _callers(client: Client, before: _Side, after: _Side) -> dict[str, Any]:
-    """Nobody calls a file."""
+    """Return the compatibility report for the change, or nothing if `before` is a file, which has no callers."""
     if before.registered is None:
         return {}
     return await broken_callers(client, before.registered, after.tree)
 
 
 async def broken_callers(client: Client, registered: Workflow, tree: Tree) -> dict[str, Any]:
-    """As `input_fit`, with those who could no longer start it if `tree` took the place of this version."""
+    """Return the compatibility report, including the callers that would break if `tree` replaced this version."""
     if registered.newest_version is None:
         note(f"the callers of {registered.id} are not checked: that needs feature level 10")
         return input_compatibility(payload_tree(registered.payload), tree)
@@ -164,13 +164,13 @@ async def broken_callers(client: Client, registered: Workflow, tree: Tree) -> di
 
 
 def input_compatibility(before: Tree, after: Tree) -> dict[str, Any]:
-    """The API's `Compatibility`, as far as it is known without a node."""
+    """Return the part of the API's `Compatibility` that can be computed without a node."""
     inputs = input_changes(before, after)
     return {"required": [*inputs.required], "gone": [*inputs.gone], "callers": [], "hidden_callers": 0}
 
 
 def compatibility_warning_lines(compatibility: dict[str, Any]) -> Iterator[str]:
-    """For people."""
+    """Format a compatibility report as lines that start with `!`."""
     return (f"! {line}" for line in compatibility_lines(parse_compatibility(compatibility)))
 
 
@@ -188,7 +188,7 @@ def _report(
 
 
 def change_lines(changes: list[DefinitionChange]) -> Iterator[str]:
-    """For people."""
+    """Format changes as lines that start with `+`, `-` or `~`."""
     for change in changes:
         line = f"{_SIGNS[change.kind]} {change.of} {change.name}".rstrip()
         line += f", {change.field}" if change.field else ""
@@ -217,7 +217,7 @@ def _present(found: MergeConflict) -> dict[str, Any]:
 
 
 def print_tree(document: Any) -> None:
-    """As `print_json`, with numbers as they were written."""
+    """Print a document like `print_json`, preserving how its numbers were written."""
     text = json_of(document, "  " if sys.stdout.isatty() else None)
     if not is_unicode(sys.stdout.encoding):
         text = re.sub(r"[^\x00-\x7f]+", lambda found: json.dumps(found[0])[1:-1], text)
@@ -225,17 +225,21 @@ def print_tree(document: Any) -> None:
 
 
 def print_lines(lines: Iterable[str], *, err: bool = False) -> None:
-    """Each in the colour of its sign; what users wrote stays text, and on its line."""
+    """Print lines coloured by their leading sign, with control characters and line breaks removed."""
     for line in lines:
         text = strip_control_chars(line.replace("\n", " ")).encode(errors="backslashreplace").decode()
         click.secho(text, fg=_COLOURS.get(line.lstrip()[:1]), err=err)
 
 
-# --- Git gives files of any content under names of its own, and stops at a diff driver that fails
+# --- Git diff driver: accepts temporary files of any content, because Git stops if it fails
 
 
 def _git_driver_diff(arguments: tuple[str, ...]) -> Iterator[str]:
-    """PATH OLD-FILE HASH MODE NEW-FILE HASH MODE, after a rename also NEW-PATH HEADER; only PATH while unmerged."""
+    """Yield the diff for the arguments that Git passes to a diff driver.
+
+    They are PATH OLD-FILE HASH MODE NEW-FILE HASH MODE, plus NEW-PATH HEADER after a rename. An unmerged file has only
+    PATH.
+    """
     if len(arguments) == 1:
         yield f"* Unmerged path {arguments[0]}"
         return
@@ -258,7 +262,8 @@ def _git_driver_diff(arguments: tuple[str, ...]) -> Iterator[str]:
         yield from difflib.unified_diff(_lines_of(old), _lines_of(new), old_title, new_title, lineterm="")
         return
     before, after = (parse_tree(source.json) for source in sources)
-    if json_of(before) == json_of(after) and _lines_of(old) != _lines_of(new):  # comments, or layout
+    # Only comments or layout differ.
+    if json_of(before) == json_of(after) and _lines_of(old) != _lines_of(new):
         yield from difflib.unified_diff(_lines_of(old), _lines_of(new), old_title, new_title, lineterm="")
         return
     compatibility = input_compatibility(before, after) if old and new else input_compatibility({}, {})
@@ -275,7 +280,7 @@ def _lines_of(content: bytes) -> list[str]:
 
 
 def _source_of(content: bytes, name: str) -> WorkflowSource:
-    """An empty file stands for one that is not there. Raises NoDocument."""
+    """Parse a workflow, treating empty content as a missing file. Raises `InvalidDocumentFile`."""
     if not content:
         return WorkflowSource("", "{}", {})
     try:
@@ -321,7 +326,7 @@ def merge_command(base: str, ours: str, theirs: str, name: str | None, as_json: 
 def _merged_text(
     name: str, base: WorkflowSource, ours: WorkflowSource, theirs: WorkflowSource
 ) -> tuple[str, list[MergeConflict]]:
-    """Raises NoDocument."""
+    """Return the merged text and its conflicts. Raises `InvalidDocumentFile` if a structural merge is impossible."""
     trees = [parse_tree(source.json) for source in (base, ours, theirs)]
     if not ours.text or not theirs.text:
         raise InvalidDocumentFile(name, "one side is empty", None)
@@ -351,7 +356,7 @@ def _conflict_lines(name: str, conflicts: list[MergeConflict]) -> Iterator[str]:
 
 
 def _merge_lines(base: str, ours: str, theirs: str, *, why: str) -> list[MergeConflict]:
-    """What Git does without a driver."""
+    """Fall back to Git's default line-based merge."""
     git = shutil.which("git")
     if git is None:
         raise exits.Stop(f"{one_line(why)}; to merge it by lines, install git", exits.NOT_OK)

@@ -1,5 +1,8 @@
-"""A folder with a file for each workflow. The file's name is the id: what a definition says of its own id is part of
-its version, and may be anything."""
+"""Reads a folder that has one file for each workflow.
+
+The file name is the workflow's id. The id inside a definition is only part of that version's content, and can be
+anything.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ from thaiyyal.api.access.signing import reject_private_key, signature_text
 
 _ID: Final = re.compile(r"[A-Za-z0-9._~:-]{1,200}")
 _DEVICE: Final = re.compile(r"(con|prn|aux|nul|com\d|lpt\d)(\.|$)", re.IGNORECASE)
-"""Names that Windows keeps for itself."""
+"""File names that Windows reserves."""
 _LIKELY_WORKFLOW_FILE: Final = re.compile(r"(.+)\.(json[c5]?|ya?ml)(\.txt)?", re.IGNORECASE)
 _problems_max: Final = 100
 _subfolders_max: Final = 10_000
@@ -33,7 +36,7 @@ _subfolders_max: Final = 10_000
 
 @dataclass(frozen=True, slots=True)
 class WorkflowFile:
-    """`tree` is what gets registered; `signed`: the very bytes, if it has signatures."""
+    """A workflow file. `tree` is the definition to register, and `signed` is its exact bytes if it has signatures."""
 
     path: Path
     source: WorkflowSource
@@ -44,7 +47,7 @@ class WorkflowFile:
 
 @dataclass(frozen=True, slots=True)
 class WorkflowFolder:
-    """By id. `others`: JSON and YAML files that are no workflows."""
+    """The workflow files of a folder, by id. `others` has the JSON and YAML files that are not workflows."""
 
     path: Path
     files: dict[str, WorkflowFile] = field(default_factory=dict)
@@ -52,7 +55,7 @@ class WorkflowFolder:
 
 
 def read_folder(path: Path, on: dict[str, str]) -> WorkflowFolder:
-    """Ends the command with all that is wrong in it. `on`: node labels for every definition."""
+    """Read a folder, adding the node labels `on` to each definition. Any problems end the command with a full list."""
     folder, problems, names = WorkflowFolder(path), [], list_folder_files(path)
     signatures = [each for each in names if each.suffix.lower() == ".sig"]
     for each in filter(form_of, names):
@@ -73,7 +76,7 @@ def read_folder(path: Path, on: dict[str, str]) -> WorkflowFolder:
 
 
 def exit_on_problems(problems: list[str]) -> None:
-    """Ends the command if there are any."""
+    """End the command with the list of problems, if there are any."""
     if problems:
         more = [f"and {len(problems) - _problems_max} more"] if len(problems) > _problems_max else []
         lines = ["nothing was changed:", *map(one_line, problems[:_problems_max]), *more]
@@ -81,7 +84,10 @@ def exit_on_problems(problems: list[str]) -> None:
 
 
 def list_folder_files(folder: Path) -> list[Path]:
-    """Without folders and hidden files. A broken link is among them: it must not pass for a removed workflow."""
+    """List a folder's entries, except subfolders and hidden files.
+
+    Broken symlinks are included, so that they are not mistaken for deleted workflows.
+    """
     try:
         return sorted(each for each in folder.iterdir() if each.name[0] != "." and not each.is_dir())
     except OSError as error:
@@ -89,7 +95,7 @@ def list_folder_files(folder: Path) -> list[Path]:
 
 
 def unread_files(folder: Path) -> dict[str, Path]:
-    """By id, what may be meant as the file of a workflow that has none: `shop/eu/order.json`, `order.json.txt`."""
+    """Return, by id, the files that may be meant as workflows, such as `shop/eu/order.json` or `order.json.txt`."""
     found: dict[str, Path] = {}
     for directory, folders, names in islice(os.walk(folder, followlinks=True), _subfolders_max):
         folders[:] = sorted(name for name in folders if name[0] != ".")
@@ -99,7 +105,7 @@ def unread_files(folder: Path) -> dict[str, Path]:
 
 
 def source_in(path: Path) -> WorkflowSource:
-    """Any JSON or YAML. Raises Stop."""
+    """Parse a JSON or YAML file with any content. Raises `Stop` if it is invalid."""
     try:
         return read_source(read_text(str(path)), form_of(path))
     except SourceInvalid as error:
@@ -107,12 +113,12 @@ def source_in(path: Path) -> WorkflowSource:
 
 
 def id_of(path: Path) -> str:
-    """What a file's name stands for."""
+    """Return the workflow id that a file name encodes."""
     return unquote(path.stem)
 
 
 def file_names(ids: Collection[str], existing_ids: Iterable[str]) -> dict[str, str]:
-    """Names that every file system takes and tells apart, also from the files of the ids `beside`."""
+    """Return file names that are valid and distinct on every file system, also from those of `existing_ids`."""
     alike = Counter(id.lower() for id in {*ids, *existing_ids})
     there = {id.lower() for id in existing_ids}
     names = {}

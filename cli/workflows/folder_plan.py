@@ -1,4 +1,4 @@
-"""What it takes to make a cluster's workflows those of a folder. Nothing here changes anything."""
+"""Plans the changes that make a cluster's workflows match a folder. This module only reads."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ SyncState = Literal[
     "no_file",
 ]
 SyncAction = Literal["none", "adopt", "register", "delete"]
-"""adopt: the same version is registered again, so that the cluster knows it as that of the file."""
+"""The action that `apply` takes. `adopt` registers the same version again, to record that it came from the file."""
 
 
 class FolderSyncOptions(NamedTuple):
@@ -47,8 +47,11 @@ class FolderSyncOptions(NamedTuple):
 
 @dataclass(slots=True)
 class FolderSyncItem:
-    """One workflow of a plan. `seen` and `tree`: its current version. `obstacles` keep the whole plan from being
-    applied; `doubts` do so without --force."""
+    """One workflow in a sync plan.
+
+    `registered` and `tree` describe its current version. Any of the `obstacles` blocks the whole plan, and so does any
+    of `needs_force` unless `--force` is given.
+    """
 
     id: str
     file: WorkflowFile | None
@@ -64,14 +67,14 @@ class FolderSyncItem:
 
     @property
     def differs(self) -> bool:
-        """For --check."""
+        """Whether `--check` counts this workflow as different."""
         return self.action in ("register", "delete") or self.state in ("turned_back", "in_release")
 
 
 async def make_plan(
     client: Client, folder: WorkflowFolder, options: FolderSyncOptions
 ) -> list[FolderSyncItem]:
-    """By id. Ends the command if a file that would be sent is invalid."""
+    """Return the plan's items, sorted by id. End the command if a file that would be registered is invalid."""
     registered = {each.id: each async for each in iterate_pages(client.list_workflows)}
     exit_on_problems(
         [
@@ -104,7 +107,7 @@ async def make_plan(
 
 
 async def iterate_pages(page: Callable[..., Awaitable[tuple[Sequence[T], Any]]]) -> AsyncIterator[T]:
-    """Of a list that comes in pages."""
+    """Yield every item of a paginated list."""
     cursor = None
     while True:
         found, cursor = await page(limit=100, cursor=cursor)
@@ -115,8 +118,10 @@ async def iterate_pages(page: Callable[..., Awaitable[tuple[Sequence[T], Any]]])
 
 
 def in_apply_order(items: list[FolderSyncItem]) -> list[FolderSyncItem]:
-    """Those with an action: the called before their callers, then deletions. What is only adopted comes last,
-    where its wait for an agreement holds nothing back."""
+    """Return the items that have an action: callees before their callers, then deletions, then adoptions.
+
+    Adoptions come last so that they block nothing if they need approval.
+    """
     sent = {item.id: item for item in items if item.action == "register"}
     called = {
         id: sorted({call.workflow_id for call in find_sub_workflow_calls(item.file.tree)} & sent.keys())
@@ -136,7 +141,10 @@ def in_apply_order(items: list[FolderSyncItem]) -> list[FolderSyncItem]:
 def _plan_new(
     item: FolderSyncItem, file: WorkflowFile, without_file: dict[str, str], options: FolderSyncOptions
 ) -> None:
-    """`register Order.json` makes the id `order`, and a registration without a name takes the `workflow_id`."""
+    """Plan a new workflow, and warn if the file may be meant for one that is registered under a similar id.
+
+    `register Order.json` creates the id `order`, and a registration without a name uses the `workflow_id`.
+    """
     item.state, item.action = "new", "register"
     for name in (item.id, str(file.tree.get("workflow_id", ""))):
         if other := without_file.get(name.lower()):
@@ -194,19 +202,19 @@ async def _compare(
 
 
 async def _version_in_release(client: Client, current: Workflow) -> int | None:
-    """The version that is being released to `live`. A release to another label is in nobody's way."""
+    """Return the version that is being released to `live`, if any. Releases to other labels do not conflict."""
     release = (await client.releases.labels(current.id)).release if current.releasing_version else None
     return current.releasing_version if release is not None and release.label == "live" else None
 
 
 def _should_adopt(current: Workflow, file: WorkflowFile) -> bool:
-    if current.signers and not file.signatures:  # a rule would refuse it, or ask somebody
+    if current.signers and not file.signatures:  # A policy would reject it or require approval.
         return False
     return current.applied_version != current.version or len(file.signatures) > len(current.signers)
 
 
 async def _matching_version(client: Client, current: Workflow, tree: Tree) -> Workflow | None:
-    """The version that this definition is, among those that are held, in a release or turned back."""
+    """Return the staged, releasing or rolled-back version that equals this definition, if any."""
     special = (current.applied_version, current.releasing_version)
     async for each in iterate_pages(
         lambda limit, cursor: client.list_workflow_versions(current.id, limit=limit, before=cursor)
@@ -219,12 +227,14 @@ async def _matching_version(client: Client, current: Workflow, tree: Tree) -> Wo
 
 
 async def _describe_manual_change(client: Client, current: Workflow) -> str:
-    """Who has made the current version live since the last `apply`; "": nobody. That the applied version is not live
-    does not tell: it may be held, or turned back."""
+    """Describe who made the current version live after the last `apply`, or return "" if nobody did.
+
+    It is not enough to see that the applied version is not live, because it may be staged or rolled back.
+    """
     if current.applied_version in (None, current.version) or current.live_version is None:
         return ""
     since = ""
-    with suppress(ApiError):  # the oldest versions go by themselves
+    with suppress(ApiError):  # The oldest versions are pruned automatically.
         since = (await client.get_workflow(current.id, version=current.applied_version)).created_at
     for move in (await client.releases.labels(current.id)).moves:
         if move.label != "live" or move.action not in ("register", "apply", "label", "release"):
@@ -234,7 +244,7 @@ async def _describe_manual_change(client: Client, current: Workflow) -> str:
         if move.to_version == current.version:
             reason = f" ({move.reason})" if move.reason else ""
             return f"{move.by or 'somebody'} made version {current.version} live after the last apply{reason}"
-    is_newer = current.version > (current.applied_version or 0)  # the move is forgotten
+    is_newer = current.version > (current.applied_version or 0)  # The move is no longer in the history.
     return f"version {current.version} was made live after the last apply" if is_newer else ""
 
 
@@ -256,7 +266,9 @@ async def _validate_file(client: Client, file: WorkflowFile) -> list[str]:
 async def _find_broken_callers(
     client: Client, items: list[FolderSyncItem], options: FolderSyncOptions
 ) -> None:
-    """A caller that this plan replaces is judged by its file, and one that it deletes is none."""
+    """Record the callers that each change breaks. Updated callers are checked by their files, and deleted
+    ones ignored.
+    """
     sent = [(item, item.file) for item in items if item.file and item.action == "register"]
     deleted = {item.id for item in items if item.action == "delete"}
     replaced = {f"{item.id}@{item.registered.version}" for item, _ in sent if item.registered}
@@ -295,7 +307,7 @@ async def _find_broken_callers(
 async def _guard_deletions(
     client: Client, items: list[FolderSyncItem], folder: WorkflowFolder, options: FolderSyncOptions
 ) -> None:
-    """A deletion takes all versions along, and nothing brings them back."""
+    """Require `--force` for suspicious deletions, because a deletion permanently removes all versions."""
     starters: dict[str, list[str]] = {}
     for who, id in _remaining_calls(items, options):
         starters.setdefault(id, []).append(who)

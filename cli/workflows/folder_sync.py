@@ -1,4 +1,4 @@
-"""`workflows export`, `plan` and `apply`: a folder of files as the source of the registered workflows."""
+"""The `workflows export`, `plan` and `apply` commands, which sync registered workflows with a folder of files."""
 
 from __future__ import annotations
 
@@ -60,7 +60,10 @@ from thaiyyal.client import ApiError, Client, WaitsForAgreement, Workflow
 
 _STATE_LABELS: Final = {"redrawn": "only redrawn", "in_release": "in a release"}
 _FEATURE_LEVEL_MIN: Final = 10
-"""Below it a definition that was registered before does not become live again, so a reverted file would do nothing."""
+"""The feature level that `apply` needs.
+
+Below it, a previously registered definition does not become live again, so reverting a file would have no effect.
+"""
 
 
 @click.command("export")
@@ -72,7 +75,10 @@ _FEATURE_LEVEL_MIN: Final = 10
 def export_command(
     folder: Path, ids: tuple[str, ...], force: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """Write the live version of each workflow, or of those named, to a file in FOLDER."""
+    """Export the live versions of workflows to files in FOLDER.
+
+    Without IDs, all workflows are exported.
+    """
     found = call_node(addresses, lambda client: _with_payloads(client, ids))
     paths = _paths_for(folder, found)
     _check_letter_case(addresses, paths, found)
@@ -121,7 +127,7 @@ async def _with_payloads(client: Client, names: tuple[str, ...]) -> dict[str, Wo
 
 
 def _paths_for(folder: Path, found: dict[str, Workflow]) -> dict[str, Path]:
-    """A workflow that has a file keeps it."""
+    """Return the file path for each workflow, reusing its existing file if it has one."""
     paths: dict[str, Path] = {}
     for path in filter(form_of, list_folder_files(folder) if folder.exists() else ()):
         id = id_of(path)
@@ -131,7 +137,10 @@ def _paths_for(folder: Path, found: dict[str, Workflow]) -> dict[str, Path]:
 
 
 def _check_letter_case(addresses: list[str], paths: dict[str, Path], found: dict[str, Workflow]) -> None:
-    """`register Order.json` makes the id `order`: with a second file, `apply` would make two workflows of it."""
+    """Reject an existing file whose name differs from an exported workflow's id only by case.
+
+    `register Order.json` creates the id `order`. If export wrote a second file, `apply` would create two workflows.
+    """
     new = {id.lower(): id for id in found if not os.path.exists(paths[id])}
     alike = {id for id in paths.keys() - found.keys() if id.lower() in new}
 
@@ -147,7 +156,7 @@ def _check_letter_case(addresses: list[str], paths: dict[str, Path], found: dict
 
 
 def _text_for(path: Path, tree: Tree) -> str | None:
-    """None: the file says that already."""
+    """Return the text to write to the file, or None if it already has this definition."""
     model = ""
     if os.path.exists(path):
         with suppress(InvalidDocumentFile):
@@ -164,7 +173,7 @@ def _text_for(path: Path, tree: Tree) -> str | None:
 
 
 def _matches_registered(file: Tree, registered: Tree) -> bool:
-    """A file may leave the versions of packages open."""
+    """Return whether a file matches the registered definition. The file may omit package versions."""
     written, pinned = file.get("packages") or {}, registered.get("packages")
     if isinstance(written, dict) and isinstance(pinned, dict):
         file, registered = with_packages(file, pinned | written), with_packages(registered, pinned)
@@ -232,7 +241,10 @@ def apply_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Register the files in FOLDER that are new or changed; all are checked before the first is sent."""
+    """Register the new and changed workflow files in FOLDER.
+
+    All files are validated before the first one is registered.
+    """
     files = _read(folder, on)
 
     async def plan_and_apply(client: Client) -> bool:
@@ -271,7 +283,7 @@ def _read(path: Path, on: dict[str, str]) -> WorkflowFolder:
 
 
 async def _check_level(client: Client) -> None:
-    with suppress(ApiError):  # who may not see the cluster is told by the first registration
+    with suppress(ApiError):  # A caller who may not view the cluster finds out from the first registration.
         level = (await client.cluster.view()).feature_level
         if level is not None and level < _FEATURE_LEVEL_MIN:
             raise exits.Stop(
@@ -332,7 +344,7 @@ def _item_object(item: FolderSyncItem) -> dict[str, Any]:
 
 
 class _PlanApplier:
-    """Carries a plan out, and knows how far it has come."""
+    """Applies a sync plan and records the result of each item."""
 
     def __init__(self, client: Client, *, hold: bool, reason: str, is_quiet: bool) -> None:
         self.waiting: set[str] = set()
@@ -346,7 +358,7 @@ class _PlanApplier:
         return self._results.get(item.id, {"result": "none" if item.action == "none" else "not_done"})
 
     async def apply(self, items: list[FolderSyncItem]) -> None:
-        """Ends at the first refusal. What waits for an agreement holds back only what depends on it."""
+        """Apply the items, stopping at the first error. An item that needs approval blocks only its dependents."""
         if not items:
             return
         now = {each.id: each async for each in iterate_pages(self._client.list_workflows)}
@@ -381,7 +393,7 @@ class _PlanApplier:
             print_pending_approval(pending)
             note(next_steps_text(pending))
         except ApiError as refusal:
-            if item.action == "adopt" and refusal.status == 403:  # it is as its file says all the same
+            if item.action == "adopt" and refusal.status == 403:  # The workflow already matches its file.
                 self._results[item.id] = {"result": "none"}
                 return
             for index, path in enumerate(item.file.signatures if item.file else ()):

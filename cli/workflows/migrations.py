@@ -1,4 +1,4 @@
-"""`workflows migrate` and `workflows migrations`."""
+"""The `workflows migrate` and `workflows migrations` commands."""
 
 from __future__ import annotations
 
@@ -59,7 +59,10 @@ def migrate_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Move live executions to another version; exit status 1 if some cannot move."""
+    """Move running executions to another workflow version.
+
+    The exit status is 1 if some executions cannot be moved.
+    """
     if "@" in workflow_id:
         raise click.UsageError("Give the id without @, and the versions as --from 7 --to 9.")
     if from_version is None and not executions:

@@ -1,4 +1,4 @@
-"""Labels, releases and broken callers, for people."""
+"""Formats workflow labels, canary releases and compatibility reports."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from thaiyyal.models import Compatibility
 
 
 def compatibility_lines(found: Compatibility) -> list[str]:
-    """None where nothing changes for callers."""
+    """Describe how a version affects its callers. The list is empty if nothing changes for them."""
     lines = [
         f"{what}: {', '.join(names)}"
         for what, names in (("inputs now required", found.required), ("inputs gone", found.gone))
@@ -25,7 +25,7 @@ def compatibility_lines(found: Compatibility) -> list[str]:
 
 
 def label_lines(found: WorkflowLabels) -> list[str]:
-    """Where each points."""
+    """Describe the version that each label points to."""
     lines, release = [], found.running
     for label in found.labels.values():
         at = f"version {label.version}"
@@ -36,7 +36,7 @@ def label_lines(found: WorkflowLabels) -> list[str]:
 
 
 def release_lines(release: Release) -> list[str]:
-    """Both versions, and what it waits for or has come to."""
+    """Describe a release: its status, both versions' results, and its outcome or what it is waiting for."""
     head = f"release of {release.name}: {release.status.replace('_', ' ')}"
     if release.ended_at is not None:
         head, last = f"{head} {age_text(release.ended_at)}, at {release.share:g} %", release.outcome
@@ -54,7 +54,7 @@ def release_lines(release: Release) -> list[str]:
 
 
 def use_lines(use: VersionUsage) -> list[str]:
-    """Which versions and nodes are still needed."""
+    """Describe the versions and nodes that are still in use."""
     counts = ", ".join([f"{count} of version {version}" for version, count in use.executions.items()])
     lines = [f"live executions: {counts}"] if counts else []
     for each in use.node_labels:
@@ -72,7 +72,7 @@ def use_lines(use: VersionUsage) -> list[str]:
 
 
 def move_text(move: LabelMove) -> str:
-    """`7 → 8 for 25 %`."""
+    """Format a label move, such as `7 → 8 for 25 %`."""
     share = f" for {move.share:g} %" if move.share < 100 else ""
     return f"{move.from_version or '-'} → {move.to_version or '-'}{share}"
 

@@ -1,4 +1,4 @@
-"""`workflows release`, `hold`, `go-on`, `rollback`, `label` and `labels`: what moves a label, and where it is."""
+"""The `workflows` subcommands for labels: `release`, `hold`, `go-on`, `rollback`, `label` and `labels`."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ by_option: Final = click.option(
 
 
 def read_shares(context: click.Context, parameter: click.Parameter, text: str | None) -> list[float]:
-    """`5%,25%,100%`, in percent."""
+    """Parse a list of percentages, such as `5%,25%,100%`."""
     if text is None:
         return []
     parts = [part.strip().removesuffix("%").strip() for part in text.split(",")]
@@ -75,7 +75,11 @@ def read_shares(context: click.Context, parameter: click.Parameter, text: str | 
 @node_option
 @json_option
 def release_command(name: str, follow: bool, addresses: list[str], as_json: bool, **terms: Any) -> None:
-    """Move the starts to a version, step by step; it turns back by itself when that is worse."""
+    """Release a version, all at once or as a canary.
+
+    With --steps, the version receives a growing share of new executions. It is rolled back automatically if it performs
+    worse than the current version.
+    """
     id, _ = parse_workflow_ref(name)
     if "@" not in name:
         raise click.UsageError(
@@ -95,7 +99,10 @@ def release_command(name: str, follow: bool, addresses: list[str], as_json: bool
 
 
 async def _follow(client: Client, found: WorkflowLabels) -> tuple[WorkflowLabels, bool]:
-    """Until it has ended; and whether it has completed. The moves tell: the next release may have begun by then."""
+    """Follow a release until it ends, and return the labels and whether it completed.
+
+    The outcome is read from the label's moves, because the next release may already have started.
+    """
     assert found.running is not None
     label, waited = found.running.label, ""
     last_reported = (
@@ -123,7 +130,10 @@ async def _follow(client: Client, found: WorkflowLabels) -> tuple[WorkflowLabels
 @node_option
 @json_option
 def hold_command(name: str, reason: str, addresses: list[str], as_json: bool) -> None:
-    """Keep a release at its share; it still turns back by itself."""
+    """Pause a release at its current share.
+
+    A paused release can still be rolled back automatically.
+    """
     id, _, seen = _parse_label(name)
     _print(
         call_node(addresses, lambda client: client.releases.hold(id, reason=reason, if_version=seen)),
@@ -138,7 +148,7 @@ def hold_command(name: str, reason: str, addresses: list[str], as_json: bool) ->
 @node_option
 @json_option
 def go_on_command(name: str, reason: str, addresses: list[str], as_json: bool) -> None:
-    """Let a held release run again; one that runs takes its next step without waiting."""
+    """Resume a paused release, or advance a running one immediately."""
     id, _, seen = _parse_label(name)
     _print(
         call_node(addresses, lambda client: client.releases.go_on(id, reason=reason, if_version=seen)),
@@ -160,7 +170,10 @@ def go_on_command(name: str, reason: str, addresses: list[str], as_json: bool) -
 @node_option
 @json_option
 def rollback_command(name: str, seen: int | None, reason: str, addresses: list[str], as_json: bool) -> None:
-    """Point live to where it was before, also in the middle of a release."""
+    """Roll a label back to its previous version, even during a release.
+
+    The default label is `live`.
+    """
     id, label, number = _parse_label(name)
     if number is not None:
         raise click.UsageError(
@@ -169,7 +182,7 @@ def rollback_command(name: str, seen: int | None, reason: str, addresses: list[s
 
     async def work(client: Client) -> tuple[WorkflowLabels, list[str]]:
         found = await client.releases.rollback(id, label=label, reason=reason, if_version=seen)
-        with suppress(ClientError):  # it is done, also for who may not read the workflow
+        with suppress(ClientError):  # The rollback succeeded, even if the caller may not read the workflow.
             return found, await _rollback_notes(client, found, label)
         return found, []
 
@@ -218,7 +231,7 @@ async def _rollback_notes(client: Client, found: WorkflowLabels, label: str) -> 
 def label_command(
     name: str, label: str, delete: bool, addresses: list[str], as_json: bool, **said: Any
 ) -> None:
-    """Point a label of your own, such as staging, to a version."""
+    """Point a custom label, such as staging, to a version."""
     id, _, seen = _parse_label(name)
     if delete:
         found = call_node(
@@ -234,7 +247,7 @@ def label_command(
 @node_option
 @json_option
 def labels_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show where the labels of a workflow point, its release, and who moved them why."""
+    """Show a workflow's labels, its release, and the label history."""
     id, _ = parse_workflow_ref(name)
     found = call_node(addresses, lambda client: client.releases.labels(id))
     if as_json:
@@ -262,7 +275,7 @@ def labels_command(name: str, addresses: list[str], as_json: bool) -> None:
 
 
 def _parse_label(name: str) -> tuple[str, str, int | None]:
-    """(id, label, version)."""
+    """Split `ID[@LABEL]` or `ID@VERSION` into (id, label, version)."""
     id, pin = parse_workflow_ref(name)
     return (id, LIVE, pin) if isinstance(pin, int) else (id, pin or LIVE, None)
 

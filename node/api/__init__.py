@@ -1,17 +1,23 @@
-"""HTTP for the features: aiohttp's low-level server, a router of our own, problem+json errors, OpenAPI 3.1. No route.
+"""The HTTP framework for the routes of all features. It defines no routes of its own.
 
-    server.py         sockets, one request from bytes to reply, errors at the edge, limits of time and size; `Call`
-    parts.py          the node around it, as handlers see it
-    router.py         what a `Route` is; method and path -> route; 404, 405 and the suggestions in them
-    bodies.py         reading request bodies: structs, unknown fields, places of problems, depth
-    idempotency.py, short_ids.py   the key of a request; the execution that it means
-    replies.py        writing answers with one system call
-    event_streams.py  answers that go on
-    problems.py       errors -> application/problem+json
-    render.py         views of the engine -> JSON
-    call_reports.py   which calls the audit log hears of from here
-    openapi/          the document of all routes
-    senders/          what others post to us, in whatever form: deliveries, events, signatures
+Start with `server.py`.
 
-Who gets in: `authentication.py`; `node/rights/permissions.py` is the one table of roles.
+    server.py          request handling, time and size limits, and the `Call` that handlers get
+    router.py          `Route`, path matching, and the 404 and 405 errors
+    dependencies.py    the node's services, which handlers access as `call.node`
+    connections.py     connection limits and malformed HTTP
+    tls.py             server and client certificates
+    regions.py         read consistency and failover hints
+    counters.py        request metrics
+    ids.py             new execution and workflow ids
+    auth/              authentication, authorization and rate limits
+    requests/          parsing of bodies, headers and path parameters
+    responses/         replies, event streams, JSON rendering and problem+json errors
+    audit/             audit records for calls that produce no command
+    change_requests/   capture and replay of calls that need approval
+    shared/            queries and helpers that several features use
+    senders/           incoming webhooks and CloudEvents
+    openapi/           the OpenAPI 3.1 document
+
+The permissions of each role are in `node/authorization/permissions.py`.
 """

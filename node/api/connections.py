@@ -1,7 +1,7 @@
-"""Connections of the API: aiohttp's low-level server with bounds of its own, and our form of errors in the HTTP itself.
+"""The HTTP connection layer: aiohttp's low-level server, with size limits and problem+json errors.
 
-What is no HTTP, or too much of it, is answered with a problem and closed. No answer and no log line repeats what was
-sent: a header that is too long, or has a character too many, may be somebody's token.
+A malformed or oversized request gets a problem response, and its connection is closed. Responses and logs never repeat
+the request, because an invalid header may contain a token.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from node.errors import Overloaded, ThaiyyalError
 
 log = logging.getLogger(__name__)
 
-headers_max: Final = 128  # of one request; a browser behind proxies sends some 30
+headers_max: Final = 128  # per request; a browser behind proxies sends about 30
 LINGER_S: Final = 1.0
-"""So long a refused client may go on sending: a connection that is closed under it loses the answer."""
+"""The time for which a rejected client may keep sending. Closing sooner could lose the response."""
 _QUOTED: Final = re.compile(r"[\s:]*b?['\"].*", re.DOTALL)
 
 
 def error_reply(error: ThaiyyalError, request_id: str) -> Reply:
-    """The answer to a request that failed."""
+    """Build the problem+json reply for a failed request."""
     status, body, headers = problem_reply(error, request_id)
     return Reply(body, status=status, content_type=PROBLEM_TYPE, headers=header_lines(headers))
 
@@ -50,7 +50,7 @@ class HttpServer(web.Server):
         head_bytes_max: int,
         common_headers: Mapping[str, str],
     ) -> None:
-        """Must be made inside a running loop."""
+        """Create the server. This requires a running event loop."""
         loop = asyncio.get_running_loop()
 
         def make_request(
@@ -58,7 +58,7 @@ class HttpServer(web.Server):
         ) -> web.BaseRequest:
             return request_type(message, payload, protocol, writer, task, loop)
 
-        # A client that has gone waits for nothing: its stream or its wait gives the place back at once.
+        # Cancel the handler when its client disconnects, so that a stream or a wait frees its slot immediately.
         super().__init__(serve, request_factory=make_request, handler_cancellation=True)
         self._api_loop = loop
         self._connections_max = connections_max
@@ -86,7 +86,7 @@ class HttpServer(web.Server):
 
 
 class _Connection(RequestHandler):
-    """One connection."""
+    """Handles one client connection, and limits the size of each request head."""
 
     __slots__ = ("_common_lines", "_head_bytes", "_head_bytes_max", "_is_refused")
 
@@ -98,13 +98,12 @@ class _Connection(RequestHandler):
         self._is_refused = False
 
     def data_received(self, data: bytes) -> None:
-        """As aiohttp; of a head that has not ended, no more than its bound is kept."""
+        """Pass data to aiohttp, and reject a request whose unfinished head exceeds the limit."""
         if self._is_refused:
             return
         super().data_received(data)
-        if (
-            self._waiter is None or self._messages
-        ):  # a request is there: what comes now is its body, or the next one
+        # a request has been parsed, so further data is its body or the next request
+        if self._waiter is None or self._messages:
             self._head_bytes = 0
             return
         self._head_bytes += len(data)
@@ -122,13 +121,13 @@ class _Connection(RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """What is no HTTP is the client's fault and not logged."""
+        """Build the reply for a connection error. Malformed HTTP is the client's fault, and is not logged."""
         if not isinstance(exc, HttpProcessingError):
             log.error("a connection failed", exc_info=exc, extra={"event": "api.connection_fault"})
         if request.writer.output_size > 0:
             raise ConnectionResetError("the answer has begun")
         self._is_refused = True
-        request.request_id = "none"  # type: ignore[attr-defined]  # of ApiRequest
+        request.request_id = "none"  # type: ignore[attr-defined]  # see `ApiRequest`
         refusal = self._to_api_error(exc) if status == 400 else ApiError("internal", "the connection failed")
         reply = error_reply(refusal, "none")
         reply.headers += self._common_lines
@@ -150,18 +149,18 @@ class _Connection(RequestHandler):
 
 
 def describe_http_error(error: BaseException | None) -> str:
-    """What is wrong with the HTTP, in the parser's words, without those of the request."""
+    """Return the HTTP parser's error message, without any text that it quotes from the request."""
     if isinstance(error, InvalidURLError):
         return "the address that is asked for cannot be read"
     text = error.message if isinstance(error, HttpProcessingError) else str(error or "")
     text = text.partition("\n\n")[0][:300]
-    if type(error) is not BadHttpMessage:  # that one quotes nothing but names of headers
+    if type(error) is not BadHttpMessage:  # this error type quotes only header names
         text = _QUOTED.sub("", text)
     return " ".join(text.split()).rstrip(":") or "not HTTP"
 
 
 class _LastReply:
-    """An answer after which nothing is read any more, given time to arrive."""
+    """The final reply on a connection, which stays open briefly so that the reply can arrive."""
 
     __slots__ = ("_reply", "keep_alive", "status")
 
@@ -171,7 +170,7 @@ class _LastReply:
         self.keep_alive = reply.keep_alive = False
 
     async def prepare(self, request: web.BaseRequest) -> None:
-        """Write it, then wait until the client has gone: that cancels this."""
+        """Write the reply and wait. The wait is cancelled when the client disconnects."""
         await self._reply.prepare(request)
         transport = request.transport
         if transport is not None:
@@ -184,14 +183,14 @@ class _LastReply:
 
 
 class _RefusingProtocol(asyncio.Protocol):
-    """Says that the node is full, and closes."""
+    """Reports that the connection limit is reached, and closes the connection."""
 
     def __init__(self, connections_max: int, common_lines: bytes) -> None:
         self._common_lines = common_lines
         self._connections_max = connections_max
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Answer at once, before the request is read."""
+        """Respond immediately, without reading the request."""
         full = Overloaded(
             f"all {self._connections_max} connections are taken (limit: connections_max)",
             limit="connections_max",
@@ -202,7 +201,7 @@ class _RefusingProtocol(asyncio.Protocol):
 
 
 def _write_error(transport: asyncio.WriteTransport, error: ThaiyyalError, common_lines: bytes) -> None:
-    """Without a request: nothing was read, or not all of it."""
+    """Write an error response directly to the transport, when no complete request has been read."""
     status, body, headers = problem_reply(error, "none")
     first = f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\nContent-Type: {PROBLEM_TYPE}\r\nConnection: close\r\n"
     transport.write(

@@ -1,6 +1,6 @@
-"""Counts and durations of requests by route and status: plain numbers on the hot path, read by /metrics.
+"""Request counts and durations by route and status, as plain numbers that `/metrics` reads.
 
-Routes are the table's patterns, so the label values are bounded.
+Routes are identified by their patterns, so the number of label values is bounded.
 """
 
 from __future__ import annotations
@@ -9,12 +9,12 @@ from typing import Final
 
 from node.telemetry.histograms import Histogram
 
-# Seconds; fine where starts are (1 to 50 ms), coarse where waits are.
+# In seconds. The buckets are narrow for starts (1 to 50 ms), and wide for long polls.
 BUCKETS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
 
 
 class RequestCounters:
-    """Owned by the API's server; the only writer is its event loop."""
+    """The request metrics of one API server. Only its event loop writes them."""
 
     def __init__(self) -> None:
         self.by_route: dict[tuple[str, int], int] = {}
@@ -22,7 +22,7 @@ class RequestCounters:
         self.streams = 0
 
     def count(self, route: str, status: int, duration_s: float) -> None:
-        """One request was answered."""
+        """Record a completed request."""
         key = (route, status)
         self.by_route[key] = self.by_route.get(key, 0) + 1
         durations = self.durations.get(route)

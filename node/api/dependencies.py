@@ -1,4 +1,4 @@
-"""What the API needs of the node around it. A handler finds it as `call.node`."""
+"""The services of the node that the API depends on. Handlers access them as `call.node`."""
 
 from __future__ import annotations
 
@@ -34,40 +34,39 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, kw_only=True)
 class ApiDependencies:
-    """One node, as the handlers see it."""
+    """The services and settings of a node that route handlers can use."""
 
     engine: Engine
-    call_leader: LeaderCaller  # the leader, wherever it is
+    call_leader: LeaderCaller  # sends requests to the current leader
     settings: ApiSettings
-    authenticator: Authenticator  # who gets in
-    trusted_certificate: Callable[
-        [], str
-    ]  # the certificate (PEM) that clients of the API can trust; "" without one
-    check: PayloadChecker  # a payload's problems, by the rules that a start applies
+    authenticator: Authenticator
+    # the certificate (PEM) for API clients to trust; empty if there is none
+    trusted_certificate: Callable[[], str]
+    check: PayloadChecker  # validates a definition with the same rules as a start
     step_types: Callable[[], Sequence[Mapping[str, Any]]]
-    facts: Callable[[], Mapping[str, Any]]  # at least `version`; goes into /v1/status
-    figures: Callable[[], Mapping[str, Any]]  # for /metrics alone, by the paths of its table
-    ready: Callable[[], str]  # "" when starts are accepted, else the reason
-    report_call: Callable[[ReportedCall], None]  # of a call that leaves no command in the log
-    admin: ClusterAdmin  # what operators ask
+    facts: Callable[[], Mapping[str, Any]]  # shown in /v1/status; includes at least `version`
+    figures: Callable[[], Mapping[str, Any]]  # values for /metrics only, keyed by the paths in its table
+    ready: Callable[[], str]  # empty if starts are accepted, or else the reason
+    report_call: Callable[[ReportedCall], None]  # audits a call that produces no command
+    admin: ClusterAdmin  # cluster operations
     payloads: PayloadService
     vault: VaultManager
-    opening: ValueCrypto  # to seal and open for callers
-    background: Mapping[str, Any]  # what features do in it, by their names
-    level: Callable[[], int] = lambda: (
-        LEVEL
-    )  # the feature level of the cluster, as far as this node has heard
-    watch: LeaderWatch = field(default_factory=LeaderWatch)  # its `vicinity`, where there are several regions
-    catalog: PackageCache = field(default_factory=PackageCache)  # of step packages
+    opening: ValueCrypto  # encrypts and decrypts values for callers
+    background: Mapping[str, Any]  # the background services of features, by name
+    # the cluster feature level, as far as this node knows
+    level: Callable[[], int] = lambda: LEVEL
+    # also has the region status in a multi-region cluster
+    watch: LeaderWatch = field(default_factory=LeaderWatch)
+    catalog: PackageCache = field(default_factory=PackageCache)  # the installed step packages
     access: AccessSettings = field(default_factory=AccessSettings)
     tracer: Tracer | None = None
-    policies: PolicyChecker | None = None  # rules and grants of tenants; None: there are none
-    change_requests: ChangeRequestHandler | None = None  # keeps calls that others have to agree to
-    issuer: OidcClient | None = None  # where people log in, if anywhere
-    step_modules: Sequence[StepModule] = ()  # what --load has imported
+    policies: PolicyChecker | None = None  # evaluates tenant policies and grants, if supported
+    change_requests: ChangeRequestHandler | None = None  # stores the calls that need approval
+    issuer: OidcClient | None = None  # set if SSO login is configured
+    step_modules: Sequence[StepModule] = ()  # the modules that --load imported
 
     def service(self, kind: type[T]) -> T:
-        """What a feature does in the background. Raises Unavailable."""
+        """Return the background service of this type, or raise `Unavailable`."""
         for service in self.background.values():
             if isinstance(service, kind):
                 return service

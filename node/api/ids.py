@@ -1,4 +1,4 @@
-"""Ids that the API makes. The one file of this package that reads the clock and the system's randomness for them."""
+"""Generates execution and workflow ids. No other module of this package uses time or randomness for ids."""
 
 from __future__ import annotations
 
@@ -8,19 +8,22 @@ import uuid
 from collections.abc import Iterator
 from typing import Final
 
-# Executions hash to groups one day (docs/scaling.md); until then only those of triggers name another than 0.
+# The group prefix is reserved for sharding (docs/scaling.md). Only executions of triggers use a group other than 0.
 GROUP = "00"
 _RANDOM_BATCH_SIZE: Final = 256
-"""Random numbers that one call of the system brings: for a single one the call costs more than all else here."""
+"""The random suffixes that one system call fetches. A call for each id would dominate the cost."""
 
 
 def new_execution_id(group: str = GROUP) -> str:
-    """26 lower-case hex digits: group (2), milliseconds of Unix time (12), random (12). A group's sort by time."""
+    """Return a new id of 26 lowercase hex digits, which sorts by time within its group.
+
+    The digits are the group (2), the Unix time in milliseconds (12), and a random suffix (12).
+    """
     return f"{group}{time.time_ns() // 1_000_000:012x}{next(_RANDOM_SUFFIXES)}"
 
 
 def _random_suffixes() -> Iterator[str]:
-    """Twelve random hex digits each."""
+    """Yield strings of twelve random hex digits."""
     while True:
         digits = os.urandom(6 * _RANDOM_BATCH_SIZE).hex()
         for start in range(0, len(digits), 12):
@@ -31,5 +34,5 @@ _RANDOM_SUFFIXES: Final = _random_suffixes()
 
 
 def new_workflow_id() -> str:
-    """The id of a workflow saved through the original server's routes: a random UUID, as there."""
+    """Return a random UUID for a workflow that is saved through the original API, as the original server does."""
     return str(uuid.uuid4())

@@ -1,7 +1,7 @@
-"""The API in a cluster of several regions: who answers a read, and what a region says that is cut off.
+"""Multi-region behaviour of the API: read consistency, and the errors of a region that is cut off.
 
-A route that says `is_near` is answered by a replica of this region, as far as its questions say so too, unless the
-caller asks for `strong`. Whatever another route reads, it reads at the leader.
+A region-local replica serves a read if both the route and its queries allow that, unless the caller requests `strong`
+consistency. All other reads go to the leader.
 """
 
 from __future__ import annotations
@@ -21,13 +21,16 @@ if TYPE_CHECKING:
     from node.api.server import ApiRequest, Call
 
 CONSISTENCY_HEADER: Final = "X-Thaiyyal-Consistency"
-"""`strong` for all that a request reads: routes without the parameter and earlier releases pass over it."""
+"""The header that requests `strong` consistency for all reads of a request.
+
+Unlike the query parameter, it is not rejected by routes or releases that do not support it.
+"""
 _STRONG: Final = ("strong", "linearizable")
 _LEADER_UNREACHABLE_CODES: Final = (Unavailable.code, NotLeader.code, OutcomeUnknown.code)
 
 
 def is_stale_read(query: dict[str, str]) -> bool:
-    """`?consistency=stale`: from this node's replica as it is. Raises ApiError for what is no consistency."""
+    """Return whether `?consistency=stale` selects this node's replica. An unknown value raises `ApiError`."""
     text = query.get("consistency", "strong")
     if text not in (*_STRONG, "stale"):
         raise invalid_query("consistency", f"must be strong (or linearizable) or stale, got {text[:50]!r}")
@@ -35,13 +38,13 @@ def is_stale_read(query: dict[str, str]) -> bool:
 
 
 def check_strong(text: str) -> None:
-    """Of a route that knows no other consistency. Raises ApiError."""
+    """Raise `ApiError` unless the consistency is strong, for a route that supports no other."""
     if text not in _STRONG:
         raise invalid_query("consistency", f"must be strong (or linearizable) here, got {text[:50]!r}")
 
 
 def stale_read_headers(call: Call, stale: bool) -> bytes:
-    """How far the replica was that a stale answer is from; nothing where the answer is fresh."""
+    """Return the header lines that give the age of a stale response, or nothing for a fresh one."""
     return _freshness_headers(call.node.engine.freshness() if stale else None)
 
 
@@ -54,7 +57,7 @@ def _freshness_headers(freshness: ReplicaFreshness | None) -> bytes:
 def read_context_of(
     request: ApiRequest, route: Route, outer: RegionalRequest | None, *, is_inner: bool
 ) -> RegionalRequest:
-    """`outer`: of the request that has carried this one. Raises ApiError."""
+    """Decide whether a request may read locally. `outer` belongs to the enclosing request. Raises `ApiError`."""
     header = request.headers.get(CONSISTENCY_HEADER)
     if header is not None and header not in _STRONG:
         raise ApiError("invalid_value", f"the header {CONSISTENCY_HEADER} takes strong, got {header[:50]!r}")
@@ -69,7 +72,7 @@ def read_context_of(
 
 
 def add_freshness_headers(reply: AnyReply, visit: RegionalRequest, outer: RegionalRequest | None) -> None:
-    """In the headers of an answer, and of the one that carries it."""
+    """Report the freshness of a read in the reply's headers, or pass it to the enclosing request."""
     if outer is not None:
         outer.record_read(visit.freshness)
     elif isinstance(reply, Reply | StreamReply) and b"X-Applied-Index" not in reply.headers:
@@ -77,20 +80,20 @@ def add_freshness_headers(reply: AnyReply, visit: RegionalRequest, outer: Region
 
 
 def add_region_header(reply: AnyReply, region: str) -> None:
-    """By this a client knows that its node may fall silent while others go on."""
+    """Add the region header, which tells a client that this node can go silent while others continue."""
     if isinstance(reply, Reply | StreamReply) and b"X-Thaiyyal-Region" not in reply.headers:
         reply.headers += b"X-Thaiyyal-Region: %b\r\n" % region.encode()
 
 
 def check_not_cut_off(call: Call) -> None:
-    """For a call that would tell its refusals inside of a success. Raises Unavailable where this node is cut off."""
+    """Raise `Unavailable` if this node is cut off. Routes that report errors inside a success need this."""
     vicinity = call.node.watch.vicinity
     if vicinity is not None and (reason := vicinity.cut_off()):
         raise Unavailable(reason)
 
 
 def with_failover_hint(error: ThaiyyalError, vicinity: RegionTopology | None) -> ThaiyyalError:
-    """As a node tells it that is cut off: with the reason, and to whoever has logged in with where to go."""
+    """Add the reason to an error if this node is cut off. Authenticated callers also get failover addresses."""
     if vicinity is None or error.code not in _LEADER_UNREACHABLE_CODES or not (reason := vicinity.cut_off()):
         return error
     text = error.message if " is cut off: " in error.message else f"{reason} ({error.message})"

@@ -1,4 +1,7 @@
-"""(method, path) -> route. Exact paths by one dict lookup; paths with an id by comparing their parts."""
+"""Defines `Route`, and finds the route for a method and path.
+
+An exact path takes one dict lookup. A path with parameters is compared segment by segment.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +24,16 @@ if TYPE_CHECKING:
     from node.api.server import Call
 
 _REDUNDANT_ESCAPES: Final = re.compile("%(?:3[Aa]|2[DdEe]|5[Ff]|7[Ee]|3[0-9]|[46][1-9A-Fa-f]|[57][0-9Aa])")
-"""Escapes of letters, digits, `-._~` and the colon: many clients write them, and they mean the same (RFC 3986, 2.3)."""
+"""Matches percent-encoded letters, digits, `-._~` and colons.
+
+Many clients send these escapes, which are equivalent to the plain characters (RFC 3986, 2.3).
+"""
 
 CHECKED_ON_LOOKUP: Final = "found"
-"""Whatever looks it up for the caller judges it (node/coordinator/leader/rights.py)."""
+"""The `Route.resource` for a resource that is authorized by the code that looks it up.
+
+See node/coordinator/leader/security/authorizer.py.
+"""
 
 STRONG_QUERY: Final = query(
     "consistency",
@@ -43,69 +52,77 @@ Handler = Callable[["Call"], Awaitable[AnyReply]]
 
 @dataclass(slots=True)
 class Route:
-    """One operation, and what the OpenAPI document says of it. It stands above its handler:
+    """One API operation and its OpenAPI description.
 
-    @Route("GET /v1/kv/{key}", "getValue", Permission.READ, {200: "Value"}, problems=(404, 503))
-    async def get_value(call: Call) -> AnyReply:
+    Use it to decorate the handler:
+
+        @Route("GET /v1/kv/{key}", "getValue", Permission.READ, {200: "Value"}, problems=(404, 503))
+        async def get_value(call: Call) -> AnyReply:
     """
 
     request: str
-    """Method and path. Variable parts are in braces, and the handler's `call.parameters`."""
+    """The method and path. The handler gets the segments in braces as `call.parameters`."""
     name: str
-    """The operationId, and what the audit log calls it."""
+    """The OpenAPI `operationId`, which is also the action in the audit log."""
     permission: Permission
-    """What a caller needs (node/rights/permissions.py): there is no route without one."""
+    """The permission that a caller needs (node/authorization/permissions.py). Every route must have one."""
     responses: Mapping[int, str | None]
-    """Name of the schema by status; "": anything; None: no body."""
+    """The schema name for each status. An empty name allows any body, and None means no body."""
     tag: str = ""
-    """The document's heading over it, where it is not the TAG of its feature."""
+    """The OpenAPI tag, if it differs from the feature's `TAG`."""
     body: type[Struct] | None = None
     body_optional: bool = False
     text_body: str = ""
-    """A content type that is taken beside JSON, as a text."""
+    """A text content type that is accepted in addition to JSON."""
     any_body: bool = False
     parameters: tuple[Json, ...] = ()
     problems: tuple[int, ...] = ()
-    """Statuses of the problems that it may answer."""
+    """The error statuses that the route can return."""
     default_response: Json | None = None
-    """The response with any other status, where it is no problem."""
+    """The OpenAPI response for all other statuses, if it is not a problem document."""
     content: str = "application/json"
     resource: str = ""
-    """What the permission is asked for, where a tenant has rules: `Workflow id`, by a part of the path; `Tenant`;
-    `Some` (of its workflows); FOUND. Else the tenant, or the cluster; and nothing, for what all may look at."""
+    """The resource against which policies check the permission.
+
+    It is a kind and a path parameter (`Workflow id`), `Tenant`, `Some` (any of the tenant's workflows), or
+    `CHECKED_ON_LOOKUP`. The default is the tenant or the cluster, and no resource for routes that every caller may
+    read.
+    """
     row: str = ""
-    """What it changes, beside a workflow: `kv key`, a table and a part of the path. A call that has waited for others
-    is void if that has changed meanwhile (node/coordinator/state/versions.py)."""
+    """The row that the route changes, other than a workflow, as a table and a path parameter (`kv key`).
+
+    A change request becomes void if that row changes while it waits (node/coordinator/state/auth/target_versions.py).
+    """
     before: Callable[[Call], Awaitable[Any]] | None = None
-    """What stands there, in the form of a body that would write it: whoever agrees sees the difference."""
+    """Returns the target's current state in the form of a request body, so that approvers can see a diff."""
     classify_body: BodyClassifier | None = None
-    """What is marked in its body: while it waits for others, that is sealed."""
+    """Finds the classified data in the body, which is encrypted while a change request waits."""
     is_secret: bool = False
-    """Its answer holds a secret, or its body: when others have agreed to it, whoever asked sends it again."""
+    """The request or response contains a secret, so the requester must resend the call after approval."""
     has_secret_body: bool = False
-    """Then nothing of the body is kept, and nobody sees it."""
+    """The body contains a secret, so a change request neither stores nor shows it."""
     redact_body: Callable[[Call, bytes], Awaitable[bytes]] | None = None
-    """Of a secret body: the JSON that is kept and shown in its place. Others agree to calls that give the same."""
+    """Returns the JSON to store and show instead of a secret body. Approval covers calls with the same JSON."""
     is_node_local: bool = False
-    """It is for the node that is asked: it is sent again, too."""
+    """The call targets the node that receives it, so the requester must resend it after approval."""
     is_dry_run: bool = False
-    """It takes the permission for a change, and only looks, or keeps a draft: nobody has to agree."""
+    """The route needs a write permission, but only previews or saves a draft, so it never needs approval."""
     is_audited: bool = False
-    """The audit log has it when it is done: it changes no state that is replicated, or reads all of it."""
+    """The server audits each successful call, because it produces no command or reads all of the state."""
     is_counted: bool = False
-    """The same for a read that a console repeats: equal ones of one caller share records (presence.py)."""
+    """Audits a read that the console repeats. A caller's identical reads share records (`audit/activity.py`)."""
     is_envelope: bool = False
-    """It does nothing itself but carry calls of other routes, which are judged and recorded one by one."""
+    """The route only carries calls to other routes, which are authorized and audited individually."""
     is_tenantless: bool = False
     """The route concerns only the caller's credential, so a user with several tenants need not name one."""
     is_region_local: bool = False
-    """A replica of the region may answer what it reads (nearness.py). It takes the parameter `consistency`."""
+    """A region-local replica may serve the reads (`regions.py`). This adds the `consistency` parameter."""
     socket: Route | None = None
-    """What takes its place for a request that opens a websocket."""
+    """The route to use instead if the request opens a websocket."""
     method: str = field(init=False)
     path: str = field(init=False)
     permission_name: str = field(init=False)
-    """The permission as `Caller` has it."""
+    """The permission as the string that `Caller` carries."""
     handler: Handler = field(init=False)
 
     def __post_init__(self) -> None:
@@ -115,19 +132,19 @@ class Route:
             self.parameters = (*self.parameters, STRONG_QUERY)
 
     def __call__(self, handler: Handler) -> Route:
-        """With its handler."""
+        """Attach the handler, and return this route."""
         self.handler = handler
         return self
 
     @property
     def summary(self) -> str:
-        """The first paragraph that the handler says of itself."""
+        """The first paragraph of the handler's docstring."""
         first = (self.handler.__doc__ or "").partition("\n\n")[0]
         return " ".join(first.split()).rstrip(".")
 
 
 class Router:
-    """An immutable table. HEAD goes where GET goes; a trailing slash is another path, as everywhere."""
+    """An immutable routing table. HEAD uses the GET route, and a trailing slash makes a different path."""
 
     def __init__(self, routes: Sequence[Route]) -> None:
         self.routes = tuple(routes)
@@ -154,7 +171,7 @@ class Router:
         return fresh
 
     def match(self, method: str, raw_path: str) -> tuple[Route, dict[str, str]]:
-        """The route and the values of its variable parts. Raises ApiError no_such_route or method_not_allowed."""
+        """Return the route and its path parameters, or raise `no_such_route` or `method_not_allowed`."""
         methods, parameters = self._find(raw_path)
         if methods is None and "%" in raw_path:
             methods, parameters = self._find(

@@ -1,8 +1,8 @@
-"""From a socket to a reply: the aiohttp low-level server, with every limit of time and size of the API.
+"""The API server: aiohttp's low-level server, with all of the API's time and size limits.
 
-One request: `ApiServer.serve` gives it an id, finds the route, asks who it is (entrance.py), calls the handler, and
-turns what it raises into a problem. There are no middlewares: the same few checks for every route stand in one
-function.
+`ApiServer.serve` gives each request an id, finds its route, and admits the caller (`auth/request_guard.py`). It then
+calls the handler, and converts exceptions to problem responses. There is no middleware, because the few checks that all
+routes share fit into one function.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApiSettings:
-    """The knobs of the API. Each bound refuses with a problem that names it."""
+    """The settings of the HTTP API. A request that exceeds a limit gets an error that names the limit."""
 
     host: str = "127.0.0.1"
     """Address on which the HTTP API listens. The default is loopback, so remote access is opt-in."""
@@ -123,42 +123,44 @@ class ApiSettings:
 
 
 INLINE_DECODE_BYTES_MAX: Final = 32 * 1024
-"""What is decoded between two turns of the event loop: some 4 ms for usual JSON, and 15 for nothing but brackets."""
+"""The largest body that is decoded on the event loop: about 4 ms for typical JSON, and 15 ms at worst."""
 STREAM_REAUTHORIZE_S: Final = 10.0
-"""So often a stream's reader is looked at again, with its next part: with those of `heartbeat_s`, and what a worker
-remembers, it ends within 30 s."""
+"""The interval at which a stream's caller is authorized again, before the next chunk.
+
+Together with `heartbeat_s` and a worker's cache, this ends a revoked stream within 30 s.
+"""
 HSTS: Final = {"Strict-Transport-Security": "max-age=31536000; includeSubDomains"}
 HANDSHAKE_TIMEOUT_S: Final = 10.0
-"""Of TLS: one round trip and some arithmetic; who takes longer holds a connection for nothing."""
+"""The time limit for a TLS handshake, which needs only one round trip. A slower one wastes a connection."""
 
 
 class ApiRequest(web.BaseRequest):
-    """aiohttp's request with our id on it."""
+    """An aiohttp request with a request id."""
 
     request_id: str = ""
     taken: bytes | None = None
-    """Its body, once it was read."""
+    """The body, once it has been read."""
 
     def peer_certificate(self) -> Mapping[str, Any] | None:
-        """What the client showed in the handshake, verified; None without one, or without TLS."""
+        """Return the verified client certificate, or None if there is none or the connection has no TLS."""
         transport = self.transport
         ssl_object = transport.get_extra_info("ssl_object") if transport is not None else None
         return ssl_object.getpeercert() if ssl_object is not None else None
 
     def invite_body(self) -> None:
-        """Tell a client that waits for it to go on. One of HTTP/1.0 would take that for the answer."""
+        """Send `100 Continue` if the client expects it. An HTTP/1.0 client would mistake it for the response."""
         waits = self.headers.get("Expect", "").lower() == "100-continue" and self.version >= HttpVersion11
         if waits and self.transport is not None:
             self.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
 
     def get(self, key: Any, default: Any = None) -> Any:
-        """The replies ask for `request_id` without knowing this class."""
+        """Expose `request_id` to the reply classes, which do not know this class."""
         return self.request_id if key == "request_id" else default
 
 
 @dataclass(slots=True)
 class Call:
-    """What a handler gets: the request, the values from its path, who asks, and the server's ways to read it."""
+    """The argument of a route handler: the request, its path parameters, the caller, and helper methods."""
 
     request: ApiRequest
     route: Route
@@ -166,25 +168,25 @@ class Call:
     server: ApiServer
     caller: Caller
     credentials: RequestCredentials | None = None
-    """By what the caller was let in, where it has come with a login of its own."""
+    """The credentials that admitted the caller. They are None unless the call presented its own."""
 
     @property
     def node(self) -> ApiDependencies:
-        """The node that answers."""
+        """The services of the node that handles the call."""
         return self.server.node
 
     async def call_leader(self, question: Query[A] | Mutation[A], *, stale: bool = False) -> A:
-        """See `node.cluster.questions.Ask`."""
+        """Send a query or mutation to the leader, and return its result."""
         return await self.node.call_leader(question, stale=stale)
 
     def check_level(self, level: int, what: str) -> None:
-        """For `what`, several things, which an earlier leader would not know. Raises Conflict."""
+        """Raise `Conflict` if the cluster is below a feature level. `what` names the features, in the plural."""
         if self.node.level() < level:
             text = f"{what} need feature level {level} of the cluster"
             raise Conflict(f"{text}: upgrade the nodes that `status` names first")
 
     async def body(self) -> bytes:
-        """The whole body; 408, 413, 415 and 429 come from here. JSON only."""
+        """Read the whole JSON body. This can fail with status 408, 413, 415 or 429."""
         request = self.request
         content_type = request.headers.get("Content-Type")
         if content_type is not None and content_type != "application/json":
@@ -192,18 +194,18 @@ class Call:
         return await self.server.read_body(request)
 
     async def read(self, kind: type[Body]) -> Body:
-        """The whole body as a struct; an optional one that is empty says what the defaults say. Raises ApiError."""
+        """Decode the body as a struct, or raise `ApiError`. An empty optional body yields the defaults."""
         is_optional = self.route.body_optional
         body = await self.body() if self.request.body_exists or not is_optional else b""
         await check_depth(body, self.node.settings.json_depth_max)
         return kind() if is_optional and not body.strip() else reader_of(kind).decode(body)
 
     async def any_body(self) -> bytes:
-        """The whole body whatever its type. Where nobody logs in it has a lower bound."""
+        """Read the whole body, whatever its content type. Routes without authentication have a lower size limit."""
         return await self.server.read_body(self.request, is_open=self.route.permission is Permission.OPEN)
 
     async def check(self, permission: Permission, thing: PolicyResource) -> None:
-        """For what a call does beside that which its route stands for. Raises Forbidden, and AgreementNeeded."""
+        """Check a permission in addition to that of the route. Raises `Forbidden` or `AgreementNeeded`."""
         policies = self.node.policies
         if policies is None or not self.caller.asks:
             if not permits(self.caller, permission):
@@ -212,12 +214,12 @@ class Call:
         await enforce_policy(policies, self.caller, permission, thing)
 
     async def check_inline_workflow(self) -> None:
-        """Who starts a workflow that they send along writes it and starts it. Raises as `check`."""
+        """Check that the caller may both write and start an inline workflow. Raises the errors of `check`."""
         await self.check(Permission.WRITE, INLINE_WORKFLOW)
         await self.check(Permission.START, INLINE_WORKFLOW)
 
     def query(self) -> QueryParameters:
-        """The query's parameters. Ones that the route does not have, and repeated ones, are refused: so typos show."""
+        """Return the query parameters. Unknown and repeated ones are rejected, so that typos are noticed."""
         values = QueryParameters(self.route)
         text = self.request.rel_url.raw_query_string
         if not text:
@@ -236,14 +238,14 @@ class Call:
 
 
 class QueryParameters(dict[str, str]):
-    """Texts by name, and numbers within the bounds that the route says of them. Raises ApiError."""
+    """The query parameters of a request. The typed getters check the route's bounds, and raise `ApiError`."""
 
     def __init__(self, route: Route) -> None:
         super().__init__()
         self._route = route
 
     def integer(self, name: str, default: int) -> int:
-        """An integer."""
+        """Return an integer parameter, or `default` if it is absent."""
         text = self.get(name)
         if text is None:
             return default
@@ -253,7 +255,7 @@ class QueryParameters(dict[str, str]):
         raise invalid_query(name, f"must be an integer from {low} to {high}, got {text[:50]!r}")
 
     def number(self, name: str) -> float:
-        """Of seconds, say; 0 when absent."""
+        """Return a decimal parameter, such as a number of seconds, or 0 if it is absent."""
         text = self.get(name)
         if text is None:
             return 0.0
@@ -263,7 +265,7 @@ class QueryParameters(dict[str, str]):
         raise invalid_query(name, f"must be a number from {low:g} to {high:g}, got {text[:50]!r}")
 
     def flag(self, name: str) -> bool:
-        """`?steps=1`."""
+        """Return a boolean parameter, such as `?steps=1`."""
         text = self.get(name)
         if text in (None, "0", "false"):
             return False
@@ -273,10 +275,11 @@ class QueryParameters(dict[str, str]):
 
     def _bounds(self, name: str) -> tuple[float, float]:
         [schema] = [each["schema"] for each in self._route.parameters if each["name"] == name]
-        return schema.get("minimum", 0), schema.get("maximum", 1 << 53)  # what JSON readers keep exact
+        # the range in which JSON parsers keep integers exact
+        return schema.get("minimum", 0), schema.get("maximum", 1 << 53)
 
 
-# `curl -d` declares a form when nothing is said, and means JSON. A browser's form is refused by its Origin.
+# `curl -d` labels JSON as a form by default. A real browser form is rejected by the origin check.
 _JSON_CONTENT = re.compile(r"application/(([\w.+-]+\+)?json|x-www-form-urlencoded)\s*(;.*)?", re.IGNORECASE)
 
 
@@ -296,17 +299,16 @@ _REQUEST_ID: Final = re.compile(r"(?!rq-[0-9]+\Z)[A-Za-z0-9._:-]{1,100}", re.ASC
 
 
 class ApiServer:
-    """Owns the listening socket, the connections and the figures about requests."""
+    """Owns the listening socket, the connections and the request metrics."""
 
     def __init__(self, node: ApiDependencies, routes: Sequence[Route], document: Callable[[], bytes]) -> None:
-        """`document`: what OpenAPI says of the routes; the first call takes a tenth of a second."""
+        """Create the server. `document` returns the OpenAPI document, and takes about 0.1 s the first time."""
         self.node = node
         self.router = Router(routes)
         self.document = document
         self.counters = RequestCounters()
-        self.rate_limiter = CallerRateLimiter(
-            time.monotonic
-        )  # of callers, and of strangers at the doors of features
+        # for callers, and for anonymous requests to features
+        self.rate_limiter = CallerRateLimiter(time.monotonic)
         self._activity = CallerActivityRecorder(node.report_call)
         self._settings = settings = node.settings
         self._common_headers = HSTS if node.access.hsts else {}
@@ -327,9 +329,9 @@ class ApiServer:
     async def start(
         self, on_bound: Callable[[str, int], None] | None = None, *, tls: ssl.SSLContext | None = None
     ) -> tuple[str, int]:
-        """Listen; the address that was bound, which `on_bound` hears before the first client is answered.
+        """Start listening, and return the bound host and port.
 
-        Raises OSError when the port is taken.
+        `on_bound` receives them before the first request is served. Raises `OSError` if the port is in use.
         """
         settings = self._settings
         self._server = HttpServer(
@@ -359,7 +361,7 @@ class ApiServer:
         return host, port
 
     async def stop_listening(self) -> None:
-        """Take no new connection; idle ones are closed, streams end, other requests under way go on."""
+        """Stop accepting connections, close idle ones, and end streams. Other running requests continue."""
         self.stopping.set()
         if self._listener is not None:
             self._listener.close()
@@ -367,12 +369,12 @@ class ApiServer:
             self._server.pre_shutdown()
 
     async def close(self, timeout_s: float | None = None) -> None:
-        """Give requests under way `timeout_s` (default: `shutdown_timeout_s`), then close every connection."""
+        """Give running requests `timeout_s` (default `shutdown_timeout_s`) to finish, and close all connections."""
         await self.stop_listening()
         if self._server is not None:
             if timeout_s is None:
                 timeout_s = self._settings.shutdown_timeout_s
-            # aiohttp waits so long for the answer, and once more for the cancelled handler.
+            # aiohttp waits this long for the response, and again for the cancelled handler.
             await self._server.shutdown(timeout_s / 2)
         if self._listener is not None:
             await self._listener.wait_closed()
@@ -382,13 +384,13 @@ class ApiServer:
         self._reader.shutdown(wait=False, cancel_futures=True)
 
     def run(self, work: Coroutine[Any, Any, None], *, name: str) -> None:
-        """Work of more than one request, and so of no caller; `close` waits for it."""
+        """Run a background task that belongs to no request or caller. `close` waits for it."""
         task = asyncio.get_running_loop().create_task(work, name=name, context=self._context.copy())
         self._background.add(task)
         task.add_done_callback(self._background.discard)
 
     def singleton(self, kind: type[T]) -> T:
-        """What a feature keeps here from call to call: one object of a class of its own, made when first asked for."""
+        """Return this server's instance of a class, creating it on first use. Features store state in it."""
         found: T | None = self._singletons.get(kind)
         if found is None:
             found = self._singletons[kind] = kind()
@@ -396,38 +398,41 @@ class ApiServer:
 
     @property
     def connections(self) -> int:
-        """Open connections."""
+        """The number of open connections."""
         return 0 if self._server is None else len(self._server.connections)
 
     # --- one request -----------------------------------------------------------------------------------------
 
     async def serve(self, base_request: web.BaseRequest) -> web.StreamResponse:
-        """The answer to one request; never raises for what a client did."""
+        """Handle one request. Client errors become replies, and are never raised."""
         request = cast(ApiRequest, base_request)
         client_request_id = request.headers.get("X-Request-Id")
         if client_request_id is not None and _REQUEST_ID.fullmatch(client_request_id):
             request.request_id = client_request_id
         else:
             request.request_id = self.new_request_id()
-        set_caller(None)  # the connection's last one
+        set_caller(None)  # clear the caller of the connection's previous request
         recorded_reads.set(set())
         reply = await self._dispatch(request, None)
         if self._common_headers:
             add_headers(reply, self._common_headers)
         if not request.content.is_eof() and not request.content.at_eof():
-            reply.keep_alive = False  # the rest of the body is not read: it may be what was refused
+            reply.keep_alive = False  # do not read the rest of a body that may have been rejected
         if self.stopping.is_set():
             reply.keep_alive = False  # so that a proxy sends its next request to another node
         return cast(web.StreamResponse, reply)
 
     def new_request_id(self) -> str:
-        """One that no other request has."""
+        """Return a unique request id."""
         self._request_number += 1
         return f"{self._id_prefix}-{self._request_number:x}"
 
     async def dispatch_inner(self, call: Call) -> AnyReply:
-        """A call that has come inside another one, whose caller was let in: it is judged, held, traced and recorded as
-        if it had come by itself. Sets the caller of the running task; never raises for what a client did."""
+        """Handle a call that arrived inside another request, whose caller is already authenticated.
+
+        Authorization, approval, tracing and auditing apply as for a direct call. This sets the caller of the running
+        task. Client errors become replies.
+        """
         return await self._dispatch(call.request, call)
 
     async def _dispatch(self, request: ApiRequest, inner: Call | None) -> AnyReply:
@@ -454,7 +459,7 @@ class ApiServer:
                 caller = await self.guard.authorize(inner.caller, route, parameters)
             trace = self._begin_trace(request, route)
             if visit is not None:
-                visit.freshness = None  # that of logins and rights is not the answer's
+                visit.freshness = None  # reads for authorization do not affect the response's freshness
             reply = await route.handler(Call(request, route, parameters, self, caller, credentials))
             if visit is not None:
                 add_freshness_headers(reply, visit, outer)
@@ -471,7 +476,7 @@ class ApiServer:
             awaits_approval = reply.status < 400
         except ThaiyyalError as error:
             reply = error_reply(with_failover_hint(without_frames(error), vicinity), request.request_id)
-        except asyncio.CancelledError:  # the client has gone, or the server stops
+        except asyncio.CancelledError:  # the client disconnected, or the server is stopping
             if inner is None:
                 self.counters.count(route.path if route else "none", 499, time.monotonic() - started)
             raise
@@ -497,13 +502,13 @@ class ApiServer:
         return reply
 
     def _route_of(self, request: ApiRequest) -> tuple[Route, Mapping[str, str]]:
-        """Raises ApiError, also for a page of another origin that would change something or open a websocket."""
+        """Find a request's route, or raise `ApiError`. Cross-origin writes and websockets are rejected too."""
         method = request.method
         route, parameters = self.router.match(method, request.rel_url.raw_path)
         if route.socket is not None and request.headers.get("Upgrade", "").lower() == "websocket":
             self._origins.check_origin(request.headers)
             return route.socket, parameters
-        if route.is_envelope:  # by GET it carries what is posted, too
+        if route.is_envelope:  # a GET to it can carry calls to POST routes
             self._origins.check_site(request.headers)
         elif route.permission is not Permission.OPEN and method not in ("GET", "HEAD"):
             self._origins.check_origin(request.headers)
@@ -512,7 +517,7 @@ class ApiServer:
     async def _create_change_request(
         self, request: ApiRequest, route: Route | None, parameters: Mapping[str, str], error: AgreementNeeded
     ) -> AnyReply:
-        """Keep a call that changes something until others have agreed; 202 says where it waits."""
+        """Store a write as a change request, and return a 202 reply with its location."""
         change_requests, caller = self.node.change_requests, current_caller()
         if change_requests is None or route is None or caller is None or is_read_only_route(route):
             return error_reply(error, request.request_id)
@@ -524,7 +529,7 @@ class ApiServer:
             return _internal_error_reply(request.request_id, route)
 
     async def repeat(self, captured: CapturedCall, caller: Caller) -> AnyReply:
-        """See Repeats."""
+        """Execute a captured call. See `CallReplayer.repeat`."""
 
         async def execute() -> AnyReply:
             set_caller(caller)
@@ -547,7 +552,7 @@ class ApiServer:
             return _internal_error_reply(caller.request_id, call.route)
 
     async def before(self, captured: CapturedCall, caller: Caller) -> Any:
-        """See Repeats."""
+        """Return the current state of a captured call's target. See `CallReplayer.before`."""
         with acting_as(caller), suppress(NotFound, ApiError):
             call = self._replayed_call(captured, caller)
             return await call.route.before(call) if call.route.before is not None else None
@@ -558,11 +563,12 @@ class ApiServer:
         return Call(request, *self.router.match(captured.method, request.rel_url.raw_path), self, caller)
 
     def _begin_trace(self, request: ApiRequest, route: Route) -> RequestTrace | None:
-        """Starts are traced, and whatever else a caller traces."""
+        """Start a trace if the request starts an execution or has a `traceparent` header."""
         if self.tracer is None:
             return None
         lines = request.headers.getall("traceparent", ())
-        incoming = lines[0] if len(lines) == 1 else None  # of two none is known to be right
+        # duplicate headers are ambiguous, so they are ignored
+        incoming = lines[0] if len(lines) == 1 else None
         is_start = route.method == "POST" and (
             route.permission is Permission.START
             or route.path.endswith("/fork")
@@ -579,7 +585,7 @@ class ApiServer:
     ) -> None:
         assert self.tracer is not None, "it began the trace"
         now = time.time()
-        is_open = route.permission is Permission.OPEN  # then the address itself may be a login
+        is_open = route.permission is Permission.OPEN  # the URL of an open route may be a credential
         attributes = server_attributes(
             method=request.method,
             scheme=request.scheme,
@@ -604,7 +610,7 @@ class ApiServer:
         )
 
     async def read_body(self, request: ApiRequest, *, is_open: bool = False) -> bytes:
-        """The body within its bounds of size and time. Raises ApiError and Overloaded."""
+        """Read a body within the size and time limits. Raises `ApiError` or `Overloaded`."""
         content = request.content
         limit = "open_body_bytes_max" if is_open else "body_bytes_max"
         if content.is_eof():
@@ -663,10 +669,11 @@ class ApiServer:
         return ApiError("too_large", text)
 
     async def decode(self, size: int, work: Callable[[], T]) -> T:
-        """What `work` makes of so many bytes of a body, if that takes longer the more there are. Raises Overloaded.
+        """Run `work`, which decodes `size` bytes of a body, and return its result. Raises `Overloaded`.
 
-        A thread does what is big, one after the other, also when a client leaves in between: the event loop shares its
-        processor with it."""
+        Large bodies are decoded in a single thread, because that thread competes with the event loop for the CPU. They
+        run one at a time, even if a client disconnects during its turn.
+        """
         if size <= INLINE_DECODE_BYTES_MAX:
             return work()
         reserved = self._reserve(size)
@@ -678,7 +685,7 @@ class ApiServer:
 
 
 def _internal_error_reply(request_id: str, route: Route | None) -> Reply:
-    """For the exception that is being handled, which the log gets."""
+    """Log the exception that is being handled, and return a 500 reply."""
     log.exception(
         "a request failed by a fault of ours",
         extra={"event": "api.fault", "request_id": request_id, "route": route and route.path},
@@ -688,7 +695,7 @@ def _internal_error_reply(request_id: str, route: Route | None) -> Reply:
 
 
 def refuse_encoding(request: ApiRequest) -> None:
-    """Bodies come as they are. Raises ApiError."""
+    """Raise `ApiError` if the request body is compressed."""
     encoding = request.headers.get("Content-Encoding", "identity")
     if encoding.lower() != "identity":
         raise ApiError(

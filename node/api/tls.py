@@ -1,8 +1,8 @@
-"""TLS on the API's port: the node's own certificate, of the cluster's CA, or one from files.
+"""TLS for the API port, with the node's certificate from the cluster's CA or a certificate from files.
 
-One context for ever, whose handshakes are handed to the newest one: a renewed certificate counts for the next client.
-TLS 1.3 only. Clients are asked for a certificate where an authority for them is configured; without one they log in by
-a token.
+The server has one permanent context, which hands each handshake to the newest context. A renewed certificate therefore
+applies to the next client. Only TLS 1.3 is supported. If a client CA is configured, clients may present a certificate
+instead of a token.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ log = logging.getLogger(__name__)
 
 
 class ApiTlsInvalid(ThaiyyalError):
-    """The files for TLS on the API cannot be used."""
+    """Raised if the API's TLS certificate, key or client CA cannot be used."""
 
     code = "api_tls_invalid"
     definite = True
 
 
 class ApiTls:
-    """Of one node. `context` is given to the server."""
+    """Manages the TLS contexts of one node's API. Pass `context` to the server."""
 
     def __init__(self, settings: AccessSettings, identity: Callable[[], NodeIdentity]) -> None:
-        """Raises ApiTlsInvalid."""
+        """Load the certificate, or raise `ApiTlsInvalid`."""
         self._settings = settings
         self._identity = identity
         self._loaded_version: object = None
@@ -44,14 +44,14 @@ class ApiTls:
 
     @property
     def trusted(self) -> str:
-        """The certificate (PEM) that clients can trust; "" when theirs come from elsewhere."""
+        """The CA certificates (PEM) for clients to trust. Empty if the operator supplies the certificate."""
         if self._settings.tls_cert is not None:
             return ""
         identity = self._identity()
         return b"".join((identity.ca_cert, *identity.also_trusted)).decode("ascii")
 
     def _certificate_version(self) -> object:
-        """Something else as soon as there is another certificate."""
+        """Return a value that changes whenever the certificate does."""
         files = [path for path in (self._settings.tls_cert, self._settings.tls_key) if path is not None]
         return [path.stat().st_mtime_ns for path in files] if files else self._identity().node_cert
 
@@ -70,7 +70,7 @@ class ApiTls:
         return context
 
     def reload(self) -> None:
-        """Read the files again, that of the client CA too, and say in the log whether they can be used."""
+        """Reload the certificate files, including the client CA, and log whether they are usable."""
         if self._renew():
             names = [str(path) for path in _files(self._settings)]
             log.info(
@@ -79,11 +79,11 @@ class ApiTls:
             )
 
     def _renew(self) -> bool:
-        """The newest context from here on; False, with a line in the log, when the one before has to go on."""
+        """Switch to a new context. If that fails, log it, keep the previous one, and return False."""
         try:
             source = self._certificate_version()
             self._newest = self._create_context()
-        except (ApiTlsInvalid, OSError) as error:  # half written, perhaps: the next client tries again
+        except (ApiTlsInvalid, OSError) as error:  # the files may be half written; the next handshake retries
             log.warning(
                 "the new certificate of the API cannot be used; the one before goes on",
                 extra={"event": "api.certificate_unusable", "reason": str(error)},
@@ -93,7 +93,7 @@ class ApiTls:
         return True
 
     def _select_context(self, connection: ssl.SSLObject, name: str | None, context: ssl.SSLContext) -> None:
-        """Called by OpenSSL for each incoming handshake, with or without a server's name in it."""
+        """Give a handshake the newest context. OpenSSL calls this for every handshake, with or without SNI."""
         try:
             changed = self._certificate_version() != self._loaded_version
         except OSError:
@@ -104,7 +104,7 @@ class ApiTls:
 
 
 def check_files(settings: AccessSettings) -> None:
-    """Can the operator's files be used? Raises ApiTlsInvalid."""
+    """Raise `ApiTlsInvalid` if the configured TLS files cannot be used."""
     _load_files(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), settings)
 
 
@@ -133,7 +133,7 @@ _FIELDS: Final = {"commonName": "CN", "organizationName": "O", "organizationalUn
 
 
 def identity_of_certificate(certificate: Mapping[str, Any]) -> AuthenticatedIdentity:
-    """Who a verified client certificate is for: CN the name, O the tenant (`*`: all), OU the role."""
+    """Return the identity in a verified certificate: CN is the name, O the tenant (or `*`), and OU the role."""
     found = {
         _FIELDS[key]: value
         for part in certificate.get("subject", ())

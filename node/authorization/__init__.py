@@ -1,1 +1,5 @@
-"""Who may do what: the roles, rules in Cedar, and roles for a time. Pure: no state, clock or network of its own."""
+"""Authorization logic: roles and Cedar policies. It uses no state, clock or network of its own.
+
+Start with `permissions.py`, which defines the roles. `policies.py` parses and validates policies. `evaluator.py`
+evaluates them for API callers, and `step_evaluator.py` for steps.
+"""

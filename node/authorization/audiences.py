@@ -1,4 +1,4 @@
-"""Audiences of names that mean something to the cluster itself. No step is given a token for one of them."""
+"""The workload identity audiences that are reserved for the cluster. Steps cannot request tokens for them."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from typing import Final
 
 RESERVED: Final = "thaiyyal:"
 CERTIFICATE_AUDIENCE: Final = f"{RESERVED}certificate"
-"""A certificate is good for whoever trusts its CA: rules name it by this."""
+"""The audience that represents certificates in policies. A certificate is valid for anyone who trusts its CA."""
 STORE_AUDIENCE: Final = f"{RESERVED}store:"
-"""With the name of a store of secrets: by such a token a node logs in there for a step."""
+"""The prefix of the audience with which a node logs in to a named secret store on behalf of a step."""
 
 
 def audience_error(audience: str) -> str:
-    """Why a step cannot ask for a token for this; "" when it can."""
+    """Return why a step cannot request a token for this audience, or "" if it can."""
     if not audience or not audience.isprintable() or audience != audience.strip():
         return f"{audience[:100]!r} is no audience: say whom the token is for, such as 'sts.amazonaws.com'"
     if audience.lower().startswith(RESERVED):

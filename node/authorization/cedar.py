@@ -1,6 +1,7 @@
-"""Cedar, by `cedarpy`: rules by our own names, asked without some of them.
+"""A wrapper around `cedarpy` that names policies and can exclude some of them from an evaluation.
 
-Cedar itself calls rules by their place in a text. Here a rule has the name that its `@id` says, and decisions name it.
+Cedar identifies policies by their position in the text. Here they are named by their `@id`, and decisions report those
+names.
 """
 
 from __future__ import annotations
@@ -14,33 +15,35 @@ if TYPE_CHECKING:
     import cedarpy
 
 BYTE_ORDER_MARK: Final = "\ufeff"
-"""Some editors begin files with it; Cedar takes none."""
+"""The byte order mark that some editors write and Cedar rejects."""
 _CACHED_SETS_MAX: Final = 16
-"""One for each set of rules that was left out."""
+"""The number of cached compiled sets. Each combination of excluded policies needs one."""
 
 
 @cache
 def _engine() -> Any:
-    """Nodes without rules do without its 7 MB, and the tenth of a second that it takes to load."""
+    """Import `cedarpy` lazily, which saves nodes without policies 7 MB and 0.1 s."""
     import cedarpy
 
     return cedarpy
 
 
 def validation_errors(rule: str, schema: str) -> list[str]:
-    """Why this is no rule about what the schema has."""
+    """Return the errors from validating a policy against a schema."""
     result = _engine().validate_policies(rule, schema)
     return [] if result.validation_passed else [error.error for error in result.errors]
 
 
 def parse_cedar(text: str) -> dict[str, Any]:
-    """Rules that have no problem, as JSON has them."""
+    """Convert valid policy text to Cedar's JSON form."""
     found: dict[str, Any] = json.loads(_engine().policies_to_json_str(text.removeprefix(BYTE_ORDER_MARK)))
     return found
 
 
 class CedarDecision(NamedTuple):
-    """`rules`: those that have decided. `errors`: of rules that failed; then nobody can tell, whatever is said here."""
+    """The result of an evaluation. `rules` names the deciding policies. With any `errors`, the result is
+    unreliable.
+    """
 
     is_allowed: bool
     rules: tuple[str, ...]
@@ -48,7 +51,7 @@ class CedarDecision(NamedTuple):
 
 
 def policies_by_name(text: str) -> dict[str, Any]:
-    """The rules of a text by name, as JSON has them. Raises ValueError."""
+    """Return the policies of a text by name, in JSON form. Raises `ValueError`."""
     found = parse_cedar(text)["staticPolicies"]
     in_order = sorted(found.items(), key=lambda item: int(item[0].removeprefix("policy")))
     return {
@@ -58,10 +61,10 @@ def policies_by_name(text: str) -> dict[str, Any]:
 
 
 class CedarPolicySet:
-    """Rules that are asked again and again."""
+    """A set of policies that is compiled for repeated evaluation."""
 
     def __init__(self, policies: Mapping[str, Any], schema: str) -> None:
-        """`policies`: of `policies_of`. `schema`: by which requests and entities are read."""
+        """Create a set from the result of `policies_by_name`. `schema` is used to parse requests and entities."""
         self.by_name: Final = dict(policies)
         self._schema: Final = _engine().Schema.from_str(schema)
         self._compiled = lru_cache(maxsize=_CACHED_SETS_MAX)(self._compile)
@@ -76,7 +79,9 @@ class CedarPolicySet:
     def evaluate(
         self, request: dict[str, Any], entities: str, without: frozenset[str] = frozenset()
     ) -> CedarDecision:
-        """`request` and `entities` as Cedar's JSON has them. What it cannot read is an error, too."""
+        """Evaluate a request in Cedar's JSON form, excluding the policies in `without`. Invalid input appears in
+        `errors`.
+        """
         try:
             result = _engine().is_authorized(request, self._compiled(without), entities, self._schema)
         except ValueError as error:

@@ -1,4 +1,4 @@
-"""May this caller do that to this thing? No, yes, or yes once somebody else agrees."""
+"""Decides whether a caller may act on a resource: "yes", "no", or "held" (allowed after approval)."""
 
 from __future__ import annotations
 
@@ -26,12 +26,14 @@ from node.caller import Caller
 AuthorizationOutcome = Literal["no", "yes", "held"]
 
 _TENANT_RESOURCE_TYPES: Final = ("Workflow", "Secret", "Connection", "Class")
-_NO_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - of a call that came over no network
+_NO_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - for calls without a network address
 
 
 class PolicyResource(NamedTuple):
-    """What something is done to. `kind`: Workflow (with its executions), Secret, Connection, Class, Queue, Tenant,
-    Cluster."""
+    """The target of an action.
+
+    `kind` is Workflow (including its executions), Secret, Connection, Class, Queue, Tenant or Cluster.
+    """
 
     kind: str
     name: str = ""
@@ -43,22 +45,27 @@ class PolicyResource(NamedTuple):
 
 
 TENANT: Final = PolicyResource("Tenant")
-"""Whatever belongs to the tenant and has no rules of its own."""
+"""The resource for everything in a tenant that has no resource type of its own."""
 CLUSTER: Final = PolicyResource("Cluster")
 UNNAMED: Final = "\0"
-"""Stands for all things of a kind that no rule names: rules know names alone, and so say the same of these."""
+"""A name that represents all resources that no policy names. Policies see only names, so they treat these alike."""
 ANY: Final = PolicyResource("Workflow", UNNAMED)
 SOME: Final = PolicyResource("Some")
-"""The tenant, or one of its workflows at least: for what has no workflow of its own and serves them all."""
+"""The tenant or at least one of its workflows. Used for operations that serve all workflows."""
 INLINE_WORKFLOW: Final = PolicyResource("Workflow", "inline")
-"""A workflow that comes with its start, whatever name it carries."""
+"""A workflow whose definition is sent with the start request, whatever name it has."""
 
 
 class AuthorizationDecision(Struct, frozen=True, array_like=True):
-    """`rules`: the names of those that have decided; none: nothing permits it. `agreements`: what is asked for by each
-    of them when it is held, and `permitted_by` the rules that permit it then. `problem`: a rule failed, and nobody can
-    tell. `max_age_s`: with a login no older than this it would be no `no`. `signers`: signatures would satisfy one of
-    these rules, which name them."""
+    """The result of evaluating the policies.
+
+    - `rules`: the deciding policies. Empty if nothing permits the action.
+    - `agreements`: for "held", the approval that each of those policies requires.
+    - `permitted_by`: for "held", the policies that permit the action after approval.
+    - `problem`: the error of a policy that could not be evaluated.
+    - `max_age_s`: a login of at most this age would not be denied.
+    - `signers`: the signers named by deciding policies that signatures would satisfy.
+    """
 
     answer: AuthorizationOutcome
     rules: tuple[str, ...] = ()
@@ -73,10 +80,10 @@ class AuthorizationDecision(Struct, frozen=True, array_like=True):
 
 
 class PolicyEvaluator:
-    """The rules of one tenant, and of all tenants, as they are at a moment."""
+    """Evaluates a snapshot of one tenant's policies together with the cluster-wide policies."""
 
     def __init__(self, texts: Iterable[str]) -> None:
-        """`texts`: of rules that were read (rules.py)."""
+        """Create an evaluator from texts that `policies.py` has validated."""
         about_people = {
             name: each for name, each in merge_policies(texts).items() if not is_step_policy(each)
         }
@@ -90,20 +97,20 @@ class PolicyEvaluator:
         self.named_resources: Final = frozenset(
             resource for _, resources in self._resources_by_policy for resource in resources
         )
-        """What somebody may do with one of these need not be so for others of its kind."""
+        """The resources that policies name. Decisions about them may differ from those about others of their type."""
         timed = (policy["conditions"] for policy in policies if '"login_age"' in json.dumps(policy))
         numbers = {number for conditions in timed for number in _numbers_in(conditions)}
         self._age_thresholds: Final = sorted({age for n in numbers for age in (n - 1, n) if age >= 0})
-        """The last ages of a login before a rule may say something else."""
+        """The login ages after which a decision may change."""
         self.signature_policies: Final = {
             name: named_signers(policy)
             for name, policy in self._policies.by_name.items()
             if policy["effect"] == "forbid" and references_signers(policy["conditions"])
         }
-        """The forbids that ask for signers, each with those whom it names."""
+        """The `forbid` policies that check signers, each with the signers that it names."""
 
     def named_resources_for(self, caller: Caller, permission: Permission) -> list[tuple[PolicyResource, ...]]:
-        """Those of `named` whose rules may be about this caller and permission, rule by rule; permits first."""
+        """Return the named resources of each policy that may apply to this caller and permission, permits first."""
         return [
             resources
             for policy, resources in self._resources_by_policy
@@ -122,16 +129,16 @@ class PolicyEvaluator:
         return sorted(addresses), sorted(groups)
 
     def stable_for_s(self, caller: Caller, now: float) -> float:
-        """For so long the age of this login turns no decision, as far as rules compare it with a number."""
+        """Return how long the login's age cannot change a decision, as far as policies compare it with literals."""
         age = now - caller.login_at
         return next((last + 1 - age for last in self._age_thresholds if last + 1 > age), math.inf)
 
     def required_approval(self, rule: str) -> PolicyApprovalRequirement | None:
-        """What a rule asks for, if it is there."""
+        """Return the approval that a policy requires, or None if it requires none or does not exist."""
         return parse_approval_annotations(self._policies.by_name.get(rule, {}).get("annotations") or {})[0]
 
     def urgent_s(self, rule: str) -> float:
-        """So long a call may go before its agreement."""
+        """Return how long a policy lets emergency calls proceed before their approval."""
         return parse_approval_annotations(self._policies.by_name.get(rule, {}).get("annotations") or {})[1]
 
     def decide(
@@ -143,19 +150,20 @@ class PolicyEvaluator:
         now: float,
         agreed: Iterable[str] = (),
     ) -> AuthorizationDecision:
-        """`role`: what the caller has for this thing, grants counted. `agreed`: rules whose agreement is there."""
-        satisfied = frozenset(
-            rule for rule in agreed if self.required_approval(rule) is not None
-        )  # no wall opens
+        """Return the decision for a call.
+
+        `role` is the caller's role for the resource, including grants. `agreed` names the policies whose approval has
+        been given.
+        """
+        # A plain `forbid` cannot be lifted.
+        satisfied = frozenset(rule for rule in agreed if self.required_approval(rule) is not None)
 
         def decide_at_age(age: int) -> AuthorizationDecision:
             cedar_request = _cedar_request(caller, role, permission, resource, age)
             if not self.signature_policies or permission is not Permission.WRITE:
                 return self._decide(*cedar_request, satisfied)
             unsigned = self._policies_needing_signatures(*cedar_request)
-            if (
-                caller.signers is None and resource != INLINE_WORKFLOW
-            ):  # it brings nothing that could be signed
+            if caller.signers is None and resource != INLINE_WORKFLOW:  # The call has nothing to sign.
                 return self._decide(*cedar_request, satisfied | unsigned)
             found = self._decide(*cedar_request, satisfied)
             wanting = [self.signature_policies[rule] for rule in found.rules if rule in unsigned]
@@ -163,7 +171,8 @@ class PolicyEvaluator:
 
         age = max(int(now - caller.login_at), 0)
         found = decide_at_age(age)
-        if found.answer != "no" or found.problem or caller.method != "jwt":  # others cannot log in anew
+        # Only JWT users can log in again.
+        if found.answer != "no" or found.problem or caller.method != "jwt":
             return found
         younger = [each for each in self._age_thresholds if each < age]
         if not younger or decide_at_age(0).answer == "no":
@@ -173,7 +182,7 @@ class PolicyEvaluator:
         )
 
     def _policies_needing_signatures(self, request: dict[str, Any], entities: str) -> frozenset[str]:
-        """The rules that forbid this, and would not if all whom they name had signed."""
+        """Return the policies that forbid the request, but would not if all their named signers had signed."""
         matching = self.signature_policies.keys() & self._policies.evaluate(request, entities).rules
         found: set[str] = set()
         for names in {self.signature_policies[rule] for rule in matching}:
@@ -215,7 +224,9 @@ class PolicyEvaluator:
 
 
 def _may_apply(policy: Any, caller: Caller, permission: Permission) -> bool:
-    """False only where it begins by naming another action, another person, or a group that they are not in."""
+    """Return False only if the policy starts by requiring another action, another user, or a group that the caller
+    lacks.
+    """
     action = policy["action"]
     actions = [action["entity"]] if "entity" in action else action.get("entities")
     if actions is not None and all(each["id"] != permission for each in actions):
@@ -228,8 +239,10 @@ def _may_apply(policy: Any, caller: Caller, permission: Permission) -> bool:
 
 
 def _required_principals(policy: Any) -> Iterator[Any]:
-    """Who the principal has to be, or be in: by the scope, and by how the first `when` begins. Cedar looks no further
-    where that is not so, and so meets no error."""
+    """Yield the entities that the principal must be or belong to, from the scope and the start of the first `when`.
+
+    If one does not match, Cedar short-circuits, so the rest of the policy cannot cause an error.
+    """
     if "entity" in policy["principal"]:
         yield policy["principal"]["entity"]
     first = policy["conditions"][0] if policy["conditions"] else {}
@@ -254,7 +267,7 @@ def _numbers_in(conditions: Any) -> Iterator[int]:
 def _cedar_request(
     caller: Caller, role: str, permission: Permission, resource: PolicyResource, login_age: int
 ) -> tuple[dict[str, Any], str]:
-    """(request, entities) as Cedar takes them."""
+    """Return the (request, entities) pair for Cedar."""
     kind, _, name = caller.subject.partition(":")
     if kind == "token":  # token:ID (NAME)
         id, _, named = name.partition(" (")
@@ -306,7 +319,7 @@ _ROLE_ENTITIES: Final = [
 
 
 def _address(text: str) -> str:
-    """As Cedar reads it: without the name of an interface, and IPv4 as such."""
+    """Normalize an IP address for Cedar: remove the zone ID, and unwrap an IPv4-mapped address."""
     try:
         found = ip_address(text.partition("%")[0])
     except ValueError:

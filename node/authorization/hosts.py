@@ -1,7 +1,10 @@
-"""One spelling for each host and port. Rules compare texts, so a `forbid` holds only if all who ask use it. Pure.
+"""Normalizes hosts and ports. Policies compare strings, so a `forbid` works only if every caller normalizes.
 
-API.Bank.example.:443 -> api.bank.example:443      0x0a.1:5432, [::ffff:10.0.0.1]:5432 -> 10.0.0.1:5432
-bücher.example:443    -> xn--bcher-kva.example:443      [2001:DB8:0::1]:443            -> [2001:db8::1]:443
+API.Bank.example.:443   -> api.bank.example:443
+bücher.example:443      -> xn--bcher-kva.example:443
+0x0a.1:5432             -> 10.0.0.1:5432
+[::ffff:10.0.0.1]:5432  -> 10.0.0.1:5432
+[2001:DB8:0::1]:443     -> [2001:db8::1]:443
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from typing import Final
 from node.language.steps.url_rules import parse_address
 
 host_chars_max: Final = 253
-"""Of a name, as DNS has it; a label has 63."""
+"""The DNS limit for a hostname. Each label has at most 63 characters."""
 
 _LABEL: Final = re.compile(r"[a-z0-9_-]{1,63}")
 _NUMBER: Final = re.compile(r"[0-9]+|0x[0-9a-f]*")
@@ -21,16 +24,16 @@ _PORT: Final = re.compile(r"[0-9]{1,10}")
 
 
 class HostInvalid(ValueError):
-    """This names no host, or no port of one."""
+    """A host or port is malformed."""
 
 
 def normalize_endpoint(text: str) -> str:
-    """`host:port` as rules have it. Raises HostInvalid."""
+    """Return the canonical form of `host:port`. Raises `HostInvalid`."""
     return format_endpoint(*split_endpoint(text))
 
 
 def format_endpoint(host: str, port: int) -> str:
-    """The same of its two parts; an IPv6 address may come with brackets or without. Raises HostInvalid."""
+    """Return the canonical `host:port`. Brackets around an IPv6 `host` are optional. Raises `HostInvalid`."""
     if not 1 <= port <= 65535:
         raise HostInvalid(f"there is no port {port}: ports are 1 to 65535")
     name = normalize_host(host)
@@ -38,7 +41,7 @@ def format_endpoint(host: str, port: int) -> str:
 
 
 def split_endpoint(text: str) -> tuple[str, int]:
-    """(host as it is written, without brackets; port). Raises HostInvalid."""
+    """Split `host:port`, removing brackets but not normalizing the host. Raises `HostInvalid`."""
     host, colon, port = text.rpartition(":")
     if not colon or not _PORT.fullmatch(port):
         raise HostInvalid("it does not end with a port, as in api.bank.example:443")
@@ -50,7 +53,10 @@ def split_endpoint(text: str) -> tuple[str, int]:
 
 
 def normalize_host(host: str) -> str:
-    """A name in lower case and ASCII without a last dot, or an address in its shortest form. Raises HostInvalid."""
+    """Return a lowercase ASCII name without a trailing dot, or the shortest form of an IP address.
+
+    Raises `HostInvalid`.
+    """
     if len(host) > 4 * host_chars_max:
         raise HostInvalid(f"a name has {host_chars_max} characters at most")
     if host.startswith("[") and host.endswith("]"):
@@ -72,12 +78,12 @@ def normalize_host(host: str) -> str:
 
 
 def is_ip_address(host: str) -> bool:
-    """Of what `normal_host` gives, with brackets or without."""
+    """Return whether a normalized host, with or without brackets, is an IP address."""
     return ":" in host or host.rpartition(".")[2].isdecimal()
 
 
 def _to_ascii(host: str) -> str:
-    """As the requests of `http` steps write it."""
+    """Encode an internationalized hostname in the same way as `http` steps do."""
     from yarl import URL
 
     try:

@@ -1,4 +1,4 @@
-"""Words about rules that nodes and commands share."""
+"""Messages about policies that the node and the CLI share."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _NUMBERED: Final = re.compile(r"rule (\d+(?: \(\d+\))?)")
 
 
 def format_policy_names(ids: Iterable[str], format_name: Callable[[str], str] = str) -> str:
-    """`rule bank, 3`. One without an @id has the id `rule 3`, and is not called a rule twice."""
+    """Format policy IDs as `rule bank, 3`, without repeating "rule" for generated IDs such as `rule 3`."""
     return "rule " + ", ".join(
         found[1] if (found := _NUMBERED.fullmatch(id)) else format_name(id) for id in ids
     )

@@ -1,8 +1,8 @@
-"""What each role may do. One table: every route names one of these permissions, and docs/features/access.md has it.
+"""Defines the roles and their permissions. Every route requires one permission (see docs/features/access.md).
 
-Roles form a ladder: each may do what those before it may. A role is given for one tenant, or for all of them
-(`Caller.everywhere`); what belongs to no tenant (nodes, queues, backups) needs a role that holds for all.
-What is not in the table is not permitted.
+Roles are ordered, and each includes the permissions of the lower ones. A role applies to one tenant or to all
+(`Caller.everywhere`). Cluster resources, such as nodes, queues and backups, require a role for all tenants. Anything
+that is not in the table is denied.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import Final, NamedTuple
 from node.caller import Caller
 
 ROLES: Final = ("guest", "viewer", "operator", "author", "admin")
-"""A guest gets in, and may do what rules permit (rules.py)."""
+"""The roles, lowest first. A guest can log in, and otherwise do only what policies permit."""
 POLICY_ONLY: Final = "a rule"
-"""In the place of the role for what no role may do."""
+"""The placeholder role for a permission that only a policy can grant."""
 _RANKS: Final = {role: place for place, role in enumerate((*ROLES, POLICY_ONLY))}
 
 
 class Permission(StrEnum):
-    """A route has exactly one. The values are what `GET /v1/whoami` lists, and stable."""
+    """A permission. Each route requires exactly one. The values are stable, and `GET /v1/whoami` lists them."""
 
     OPEN = "open"
     LOOK = "look"
@@ -42,7 +42,10 @@ class Permission(StrEnum):
 
 
 class PermissionRequirement(NamedTuple):
-    """`role` None: nobody needs to log in. `everywhere`: only a role that holds for all tenants counts."""
+    """The lowest role that has a permission, or None if no login is needed.
+
+    With `everywhere`, the role must apply to all tenants.
+    """
 
     role: str | None
     meaning: str
@@ -93,7 +96,7 @@ PERMISSION_REQUIREMENTS: Final[dict[Permission, PermissionRequirement]] = {
 
 
 def permits(caller: Caller | None, permission: Permission) -> bool:
-    """May this caller do that within its tenant? None is a request that nobody has authenticated."""
+    """Return whether the caller's role has the permission in its tenant. `caller` is None if unauthenticated."""
     requirement = PERMISSION_REQUIREMENTS[permission]
     if requirement.role is None:
         return True
@@ -103,18 +106,21 @@ def permits(caller: Caller | None, permission: Permission) -> bool:
 
 
 def role_rank(role: str | None) -> int:
-    """Its place on the ladder; below all for what is no role."""
+    """Return the role's position in `ROLES`, or -1 if it is not a role."""
     return ROLES.index(role) if role in ROLES else -1
 
 
 def role_in(roles: Mapping[str, str], tenant: str) -> tuple[str, bool]:
-    """(role, does it hold everywhere?) of somebody who has these by tenant, `*` for all. Without one it is ""."""
+    """Return the effective role in a tenant ("" if none), and whether it applies to all tenants.
+
+    `roles` maps tenants to roles, with `*` for all tenants.
+    """
     everywhere, here = roles.get("*", ""), roles.get(tenant, "")
     return (here, False) if role_rank(here) > role_rank(everywhere) else (everywhere, bool(everywhere))
 
 
 def describe_missing_permission(caller: Caller, permission: Permission) -> str:
-    """Why `permits` said no, for the caller."""
+    """Explain to the caller why `permits` returned False."""
     requirement = PERMISSION_REQUIREMENTS[permission]
     has = f"{caller.subject} has the role {caller.role or 'of nobody'} in tenant {caller.tenant}"
     if requirement.everywhere and not caller.everywhere:
@@ -123,5 +129,5 @@ def describe_missing_permission(caller: Caller, permission: Permission) -> str:
 
 
 def list_permissions(caller: Caller) -> list[Permission]:
-    """Everything that this caller may do."""
+    """Return all permissions of the caller's role."""
     return [permission for permission in Permission if permits(caller, permission)]

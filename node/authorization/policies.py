@@ -1,15 +1,15 @@
-"""Rules in Cedar: read, checked against what there is to decide about, and asked.
+"""Parses Cedar access policies and validates them against the schema.
 
     @id("support") permit (principal in Group::"support",
       action in [Action::"executions:read", Action::"executions:operate"], resource == Workflow::"refund");
     @id("payouts") @agree("1 of finance") @urgent("30m")
     forbid (principal, action == Action::"workflows:write", resource == Workflow::"payout");
 
-What the roles permit is written in the same way (`BUILT_IN`) and stands before them. A `forbid` beats every `permit`.
-If all those that match say `@agree`, the call waits until so many have agreed.
+The role permissions are also expressed as policies (`BUILT_IN`), which come first. A `forbid` overrides every `permit`.
+If all matching `forbid` policies have `@agree`, the call waits for the required approvals.
 
-Cedar passes over a rule that fails while it is evaluated, and so would let everybody in where a `forbid` fails. So
-rules are checked when they are written, and whatever fails all the same refuses the call.
+Cedar skips a policy that fails during evaluation, so a failing `forbid` would allow access. Policies are therefore
+validated when they are saved, and any remaining evaluation error denies the call.
 """
 
 from __future__ import annotations
@@ -28,23 +28,22 @@ from node.authorization.step_schema import STEP_SCHEMA, actions_of, is_step_poli
 from node.authorization.step_validation import caller_policy_errors, step_limit_errors, step_policy_errors
 
 rules_max: Final = 300
-"""Of one tenant, and of all tenants together: a decision over 1,000 takes most of a millisecond."""
+"""The policy limit for each tenant and for the cluster-wide text. Evaluating 1,000 takes almost a millisecond."""
 rules_bytes_max: Final = 64 * 1024
 rule_parts_max: Final = 200
-"""Operators and brackets of one rule. Cedar reads each of them one level deeper, and a stack that overflows there ends
-the process."""
+"""The limit on operators and brackets per policy. Cedar recurses for each, and a stack overflow kills the process."""
 _DEPTH_MAX: Final = 120
-"""Of a rule as JSON, of which Cedar reads 128 levels: two for each `&&` or `||` in a row."""
+"""The limit on a policy's JSON depth. Cedar accepts 128 levels, and each chained `&&` or `||` adds two."""
 _VALIDATION_BATCH: Final = 20
-"""Rules. Cedar reads the schema anew each time, and no other thread runs meanwhile: some 6 ms."""
+"""The policies validated per call. Each call parses the schema again and blocks other threads, for about 6 ms."""
 approvers_max: Final = 20
-"""People whose agreement one rule may ask for."""
+"""The maximum number of approvals that one policy may require."""
 _AGREE: Final = re.compile(r"([1-9][0-9]?) of (\S(?:.{0,198}\S)?)")
 _URGENT: Final = re.compile(r"([1-9][0-9]{0,3})(s|m|h)")
 _SECONDS: Final = {"s": 1.0, "m": 60.0, "h": 3600.0}
 urgent_s_max: Final = 8 * 3600.0
 GRANTS_RULE: Final = "grants"
-"""The agreement that is built in: an admin's, for who asks for a role."""
+"""The name of the built-in policy that requires an admin to approve a request for a role."""
 _ID: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9 ._-]{0,79}")
 
 _WORKFLOW, _SECRET, _QUEUE, _TENANT, _CLUSTER = "Workflow", "Secret", "Queue", "Tenant", "Cluster"
@@ -66,7 +65,7 @@ RESOURCE_TYPES: Final[Mapping[Permission, tuple[str, ...]]] = {
     Permission.CLUSTER_OPERATE: (_QUEUE, _CLUSTER),
     Permission.CLUSTER_ADMIN: (_CLUSTER,),
 }
-"""What each permission may be asked for. What has no rules of its own is its tenant's, or the cluster's."""
+"""The resource types that each permission applies to. Anything without a type counts as its tenant or the cluster."""
 
 
 def _schema() -> str:
@@ -89,11 +88,11 @@ def _schema() -> str:
 
 
 SCHEMA: Final = _schema()
-"""What rules may speak of: callers, addresses and names, never values."""
+"""The Cedar schema for API calls. Policies can refer to callers, IP addresses and names, but never to data values."""
 
 
 def _built_in() -> str:
-    """The table of roles (permissions.py), as rules."""
+    """Return the role table of `permissions.py` as Cedar policies."""
     rules = []
     for role in ROLES:
         for everywhere in (False, True):
@@ -119,7 +118,7 @@ BUILT_IN: Final = _built_in()
 
 
 class PolicyApprovalRequirement(NamedTuple):
-    """So many of a group have to agree. `who`: the group, or `role:admin`."""
+    """A requirement that `needed` members of `who` approve. `who` is a group, or a role such as `role:admin`."""
 
     needed: int
     who: str
@@ -129,23 +128,23 @@ class PolicyApprovalRequirement(NamedTuple):
 
 
 class AccessPolicy(NamedTuple):
-    """One of a text."""
+    """One parsed policy."""
 
     id: str
     permits: bool
     canonical_json: str
-    """As JSON: equal where two texts say the same."""
+    """The policy as JSON, which is independent of the formatting of its text."""
     agreement: PolicyApprovalRequirement | None = None
     urgent_s: float = 0.0
-    """So long a call may go before its agreement; 0: it may not."""
+    """How long emergency calls may proceed before their approval, or 0 if they may not."""
     step_actions: tuple[str, ...] = ()
-    """The actions of steps that it names; none: it is about people."""
+    """The step actions that the policy names. Empty for a policy about API callers."""
     reads_signers: bool = False
-    """It reads `context.signers`."""
+    """Whether the policy reads `context.signers`."""
 
 
 class PoliciesInvalid(ValueError):
-    """These are no rules. `problems`: (place in the text, what is wrong)."""
+    """A policy text is invalid. `problems` holds (location, message) pairs."""
 
     def __init__(self, problems: Sequence[tuple[str, str]]) -> None:
         super().__init__(
@@ -155,7 +154,7 @@ class PoliciesInvalid(ValueError):
 
 
 def parse_policies(text: str) -> tuple[AccessPolicy, ...]:
-    """The rules of a text, in their order. For 300 it takes a fifth of a second. Raises RulesInvalid."""
+    """Validate a text and return its policies in order. 300 policies take about 0.2 s. Raises `PoliciesInvalid`."""
     if len(text.encode()) > rules_bytes_max:
         raise PoliciesInvalid(
             [("", f"the text has more than {rules_bytes_max} bytes (limit: rules_bytes_max)")]
@@ -193,7 +192,7 @@ def parse_policies(text: str) -> tuple[AccessPolicy, ...]:
 
 @lru_cache(maxsize=16)
 def load_policies(text: str) -> tuple[AccessPolicy, ...]:
-    """The same of a text that is in force: it was read when it was put."""
+    """Return the policies of a stored text, which was already validated when it was saved."""
     return tuple(_to_access_policy(id, policy) for id, policy in policies_by_name(text).items())
 
 
@@ -213,7 +212,7 @@ def _to_access_policy(id: str, policy: Any) -> AccessPolicy:
 
 
 def _validate_statements(statements: Sequence[str]) -> tuple[dict[int, Any], dict[int, list[str]]]:
-    """By their numbers: those that can be read, as JSON; and what there is against each one."""
+    """Return the JSON of the statements that parse, and the errors of the invalid ones, both by statement number."""
     policies: dict[int, Any] = {}
     found: dict[int, list[str]] = {}
     by_schema: dict[str, list[tuple[int, str]]] = {SCHEMA: [], STEP_SCHEMA: []}
@@ -241,7 +240,7 @@ def _validate_statements(statements: Sequence[str]) -> tuple[dict[int, Any], dic
 
 
 def _parse_statement(statement: str) -> Any:
-    """As JSON; no schema is asked yet. Raises RulesInvalid."""
+    """Parse one statement to JSON, without schema validation. Raises `PoliciesInvalid`."""
     code = "".join(piece for piece in _LEXEME.findall(statement) if not piece.startswith(('"', "//")))
     if len(_PART.findall(code)) > rule_parts_max:
         raise PoliciesInvalid(
@@ -270,7 +269,7 @@ def _depth(value: Any) -> int:
 
 
 def _validated_policy(policy: Any, number: int) -> AccessPolicy:
-    """Of one in which Cedar finds no fault."""
+    """Check the annotations and signer conditions of a policy that Cedar accepts, and return it."""
     annotations = policy.get("annotations") or {}
     unknown = sorted(annotations.keys() - {"id", "agree", "urgent", "about"})
     if unknown:
@@ -299,7 +298,7 @@ def _check_approval_annotations(annotations: Mapping[str, str | None], permits: 
                 [("", "@urgent goes with @agree: it says how long a call may go before it is agreed to")]
             )
         return
-    if not annotations.get("id"):  # its place in the text would be its name, and is changed by other rules
+    if not annotations.get("id"):  # A name based on position would change with other policies.
         raise PoliciesInvalid([("", "@agree goes with @id: people agree to a call for a rule by its name")])
     if permits:
         raise PoliciesInvalid(
@@ -318,7 +317,7 @@ def _check_approval_annotations(annotations: Mapping[str, str | None], permits: 
 def parse_approval_annotations(
     annotations: Mapping[str, str | None],
 ) -> tuple[PolicyApprovalRequirement | None, float]:
-    """What a rule asks for, and how long a call may go before it."""
+    """Return the approval that `@agree` requires, and the emergency window of `@urgent` in seconds."""
     found = _AGREE.fullmatch(annotations.get("agree") or "")
     if found is None or int(found[1]) > approvers_max:
         return None, 0.0
@@ -330,7 +329,7 @@ def parse_approval_annotations(
 
 
 def _strip_error_prefix(error: str) -> str:
-    """Without the name that Cedar gives to a rule that stands alone."""
+    """Remove Cedar's generic prefixes, including its generated policy name, from an error."""
     return error.removeprefix("for policy `policy0`, ").removeprefix("Policy parse error: ")
 
 
@@ -338,24 +337,22 @@ _LEXEME: Final = re.compile(r'"(?:[^"\\]|\\.)*"|//[^\n]*|;|\n|[^"/;\n]+|.', re.D
 _PART: Final = re.compile(r"&&|\|\||[-+*.!(\[{]|\b(?:if|has|when|unless)\b")
 _TOO_LONG: Final = "the rule is too long: make several of it, or write a list, as in `resource in [A, B]`"
 _LINE_END: Final = re.compile(r"\r\n?")
-"""Cedar ends a comment at a carriage return, too."""
+"""Matches carriage returns, which also end a comment in Cedar."""
 _FALSE_LINE_BREAK: Final = re.compile(r"([\x0b\x0c\x85\u2028\u2029])\s*\S")
-"""Editors begin a new line there, and Cedar does not."""
+"""Matches characters that editors show as a line break, but Cedar does not treat as one."""
 _CURLY: Final = re.compile("[“”„‟‘’«»]")
 _ABOUT: Final = re.compile(r"@about\s*\(\s*$")
 
 
 def _find_misleading_characters(text: str) -> list[tuple[str, str]]:
-    """Problems of characters that make a text look other than Cedar reads it, one for each line."""
+    """Report the characters that make the text look different from how Cedar reads it, at most one per line."""
     found: dict[int, str] = {}
     lines, line, before = text.split("\n"), 1, ""
-    quotes_balanced = (
-        True  # behind a quote that is not closed, what stands in names is taken for what is between them
-    )
+    quotes_balanced = True  # After an unclosed quote, string contents are mistaken for code.
     for piece in _LEXEME.findall(text):
         if piece.startswith("//"):
             message = _in_comment(piece)
-        elif piece == '"' or (piece.startswith('"') and "\n" in piece):  # not closed where it was meant to be
+        elif piece == '"' or (piece.startswith('"') and "\n" in piece):  # An unclosed string.
             message, quotes_balanced = _curly(lines[line - 1]), False
         elif piece.startswith('"'):
             message = "" if _ABOUT.search(before) else _in_name(piece)
@@ -417,7 +414,7 @@ def _describe_character(character: str) -> str:
 
 
 def _split_statements(text: str) -> list[tuple[int, str]]:
-    """Each rule with the line on which it begins."""
+    """Split a text into statements, each with its starting line number."""
     found: list[tuple[int, str]] = []
     line, start_line, parts = 1, 0, list[str]()
     for piece in _LEXEME.findall(text):
@@ -439,7 +436,7 @@ def _built_in_ids() -> frozenset[str]:
 
 
 def merge_policies(texts: Iterable[str]) -> dict[str, Any]:
-    """Rules of several texts that were read, by name, those that are built in before them."""
+    """Return the built-in policies followed by those of the validated texts, by name."""
     found = policies_by_name(BUILT_IN)
     for text in texts:
         own = policies_by_name(text)
@@ -448,7 +445,7 @@ def merge_policies(texts: Iterable[str]) -> dict[str, Any]:
 
 
 def disambiguate_names(others: Container[str], own: Iterable[str]) -> dict[str, str]:
-    """What rules are called that stand behind others: one whose name is taken gets a number."""
+    """Map each ID in `own` to a name that is not in `others`, adding a number if necessary."""
     names = {}
     for id in own:
         name, number = id, 2

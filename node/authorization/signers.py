@@ -1,9 +1,10 @@
-"""Rules that ask who has signed a workflow.
+"""Analyzes policies that require a workflow to be signed.
 
-    forbid (principal, action == Action::"workflows:write", resource) unless { context.signers.contains("ann") };
+    forbid (principal, action == Action::"workflows:write", resource)
+    unless { context.signers.contains("ann") };
 
-`workflows:write` is also the permission for secrets, schedules and drafts, and for deleting. Nothing of that can be
-signed, so a `forbid` that signatures would satisfy holds only for calls that bring a definition (judge.py).
+`workflows:write` also covers secrets, schedules, drafts and deletions, which cannot be signed. A `forbid` that
+signatures would satisfy therefore applies only to calls that include a definition (see `evaluator.py`).
 """
 
 from __future__ import annotations
@@ -12,9 +13,9 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 LEVEL: Final = 7
-"""The feature level below which rules know no signers."""
+"""The feature level from which policies can refer to signers."""
 NAMESPACE: Final = "thaiyyal-workflow"
-"""What a signature says that it is for: one of a commit or a mail, by the same key, is none of a workflow."""
+"""The SSH signature namespace. It prevents a signature of a commit or email from counting as one of a workflow."""
 HOW_TO_SIGN: Final = (
     f"sign the file with `ssh-keygen -Y sign -n {NAMESPACE} -f KEY FILE`, then "
     "`thaiyyal-node workflows register FILE --signature FILE.sig`"
@@ -23,12 +24,12 @@ _COMPARISONS: Final = frozenset({"contains", "containsAll", "containsAny", "==",
 
 
 def references_signers(part: Any) -> bool:
-    """Does a rule, or a part of one, read `context.signers`? As JSON has it."""
+    """Return whether a policy in JSON form, or a part of one, reads `context.signers`."""
     return any(each.get("attr") == "signers" for each in _objects_in(part))
 
 
 def named_signers(policy: Any) -> tuple[str, ...]:
-    """The names with which a rule compares them."""
+    """Return the names that a policy compares `context.signers` with."""
     compared = [
         each
         for each in _objects_in(policy["conditions"])

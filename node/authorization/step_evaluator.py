@@ -1,11 +1,13 @@
-"""What may this step reach? The rules that speak of steps: hosts, secrets, connections, names and folders.
+"""Evaluates the policies that control a step's access to hosts, secrets, connections, identities and folders.
 
-    permit (principal in Workflow::"refund", action == Action::"connect", resource == Host::"api.bank.example:443");
-    permit (principal == Step::"refund/pay_out", action == Action::"secret", resource == Secret::"refund_db");
+    permit (principal in Workflow::"refund", action == Action::"connect",
+      resource == Host::"api.bank.example:443");
+    permit (principal == Step::"refund/pay_out", action == Action::"secret",
+      resource == Secret::"refund_db");
 
-They stand in the same text as the rules about people, and have a schema of their own: a rule is about steps when it
-names one of their actions, or a step or workflow as its principal. Each names its actions (step_faults.py), so that
-`permit (principal, action, resource)` is about people alone. Pure.
+Step policies share a text with the policies for API callers, but have their own schema. A step policy is one that names
+a step action, or has a step, workflow or tenant as its principal. It must list its actions (see `step_validation.py`),
+so `permit (principal, action, resource)` applies only to API callers. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -32,39 +34,39 @@ from node.language.steps.url_rules import effective_addresses, parse_address
 
 StepAction = Literal["connect", "secret", "identity", "write", "use"]
 DEFAULT_ALLOWED_ACTIONS: Final = ("connect", "secret", "use")
-"""Until a rule names them."""
+"""The actions that are allowed until a policy names them."""
 
-_CACHED_MAX: Final = 10_000  # decisions; then they are made anew
+_CACHED_MAX: Final = 10_000  # The decision cache is cleared at this size.
 
 
 class StepPrincipal(NamedTuple):
-    """Who asks. `workflow`: the id under which it is registered, "" for one that was sent along; `step`: its id."""
+    """The step that requests access. `workflow` is the registered ID, or "" for an inline workflow."""
 
     tenant: str
     workflow: str
     step: str
 
     def __str__(self) -> str:
-        """As rules name it: the last `/` is the one between workflow and step."""
+        """Return the name used in policies. The last `/` separates the workflow from the step."""
         return f"{self.workflow or INLINE_WORKFLOW.name}/{self.step.replace('%', '%25').replace('/', '%2F')}"
 
 
 class StepPermissions(NamedTuple):
-    """What the walls around some steps are built by. Steps with equal rights may share a process."""
+    """The permissions from which a sandbox is built. Steps with equal permissions may share a process."""
 
     tenant: str
-    rules: frozenset[str]  # what the rules say that may be about them
-    names: tuple[str, ...]  # of the steps, where these decide as well; else ()
-    ports: tuple[int, ...]  # that a permit names; beside one for any host those that a forbid names, too
-    addresses: tuple[str, ...]  # IPv4 addresses that a permit names as hosts
-    folders: tuple[str, ...]  # that they may write
+    rules: frozenset[str]  # The JSON of the policies that may apply.
+    names: tuple[str, ...]  # The step names if decisions depend on them, otherwise ().
+    ports: tuple[int, ...]  # The ports in permits, and also those in forbids if a permit allows any host.
+    addresses: tuple[str, ...]  # The IPv4 addresses in permits.
+    folders: tuple[str, ...]  # The writable folders.
 
 
 class StepPolicyEvaluator:
-    """The rules for the steps of one tenant, its own and those of all tenants, as they are at a moment."""
+    """Evaluates a snapshot of one tenant's step policies together with the cluster-wide ones."""
 
     def __init__(self, texts: Iterable[str]) -> None:
-        """`texts`: of rules that were read (rules.py)."""
+        """Create an evaluator from texts that `policies.py` has validated."""
         own = {
             name: _with_whole_folders(each)
             for name, each in merge_policies(texts).items()
@@ -74,11 +76,11 @@ class StepPolicyEvaluator:
         self.restricted_actions: Final = frozenset(
             action for policy in own.values() for action in actions_of(policy)
         )
-        """Actions that a rule names."""
+        """The actions that at least one policy names."""
         self._forbidding: dict[str, set[str]] = {}
-        """Names of the forbids that name a host, by that host."""
+        """The names of the `forbid` policies for each host."""
         self._folders: set[str] = set()
-        """All that a rule names."""
+        """The folders that any policy names."""
         for name, policy in own.items():
             for kind, id in entities_in(policy):
                 if kind == "Host" and policy["effect"] == "forbid":
@@ -89,14 +91,17 @@ class StepPolicyEvaluator:
 
     @property
     def requires_sandbox(self) -> bool:
-        """Do the tenant's Python steps run behind walls?"""
+        """Whether the tenant's Python steps must run in a sandbox."""
         return "connect" in self.restricted_actions
 
     def decide(
         self, principal: StepPrincipal, action: StepAction, resource: str, *, is_public: bool = False
     ) -> AuthorizationDecision:
-        """`thing`: `host:port` in any spelling, the name of a secret or connection, an audience or a folder.
-        `is_public`: all addresses of the host are."""
+        """Decide whether a step may perform an action.
+
+        `resource` is a `host:port` in any spelling, a secret or connection name, an audience, or a folder. `is_public`
+        means that all of the host's addresses are public.
+        """
         if action not in self.restricted_actions:
             return default_decision(action)
         key = principal, action, resource, is_public
@@ -125,7 +130,9 @@ class StepPolicyEvaluator:
         return found
 
     def _decide_folder(self, principal: StepPrincipal, path: str) -> AuthorizationDecision:
-        """Yes in a folder that a rule names, if the step may write all of that: walls open no less."""
+        """Allow a path only inside a named folder that is entirely writable, because the sandbox mounts
+        whole folders.
+        """
         found = self._evaluate(principal, "write", path, False)
         if found.answer != "yes":
             return found
@@ -153,7 +160,7 @@ class StepPolicyEvaluator:
     def denial_for_address(
         self, principal: StepPrincipal, address: str, port: int
     ) -> AuthorizationDecision | None:
-        """The no of a `forbid` that names this address, which a permitted name has led to; None: there is none."""
+        """Return the denial if a `forbid` names an IP address that an allowed hostname resolved to, otherwise None."""
         parsed = parse_address(address) if self._forbidding else None
         for each in effective_addresses(parsed) if parsed is not None else ():
             endpoint = format_endpoint(str(each), port)
@@ -165,7 +172,10 @@ class StepPolicyEvaluator:
         return None
 
     def permissions_for(self, steps: Sequence[StepPrincipal], *, by_name: bool = False) -> StepPermissions:
-        """Of steps that run in one task. `by_name`: somebody else decides by their names, as a store does."""
+        """Return the combined permissions of the steps of one task.
+
+        Set `by_name` if another system, such as a secret store, authorizes by step name.
+        """
         applicable = [
             policy
             for policy in self._policies.by_name.values()
@@ -194,12 +204,12 @@ class StepPolicyEvaluator:
 
 
 def default_decision(action: StepAction) -> AuthorizationDecision:
-    """Where no rule names the action: what steps always could they can, and names and folders need a permit."""
+    """Return the decision for an action that no policy names. Only `identity` and `write` are denied by default."""
     return AuthorizationDecision("yes" if action in DEFAULT_ALLOWED_ACTIONS else "no")
 
 
 def denial_reason(verdict: AuthorizationDecision) -> str:
-    """Of a no, for people."""
+    """Explain a denial to the user."""
     if verdict.problem:
         return f"a rule fails: {verdict.problem}"
     if verdict.rules:
@@ -208,14 +218,14 @@ def denial_reason(verdict: AuthorizationDecision) -> str:
 
 
 def _may_apply(policy: Any, principal: StepPrincipal) -> bool:
-    """False only where its scope names another step, workflow or tenant."""
+    """Return False only if the policy's scope names a different step, workflow or tenant."""
     scope = policy["principal"]
     entity = scope.get("entity") or (scope.get("in") or {}).get("entity")
     return entity is None or entity in _principal_hierarchy(principal)
 
 
 def _principal_hierarchy(principal: StepPrincipal) -> list[dict[str, str]]:
-    """The step, its workflow, its tenant."""
+    """Return the entities of the step, its workflow and its tenant."""
     return [
         {"type": "Step", "id": str(principal)},
         {"type": "Workflow", "id": principal.workflow or INLINE_WORKFLOW.name},
@@ -224,13 +234,13 @@ def _principal_hierarchy(principal: StepPrincipal) -> list[dict[str, str]]:
 
 
 def _endpoints_in(policies: Iterable[Any]) -> list[tuple[str, int]]:
-    """(host or domain, port) of all that they name."""
+    """Return the (host or domain, port) pairs that the policies name."""
     named = (each for policy in policies for each in entities_in(policy))
     return [split_endpoint(id) for kind, id in named if kind in ("Host", "Domain")]
 
 
 def _with_whole_folders(policy: Any) -> Any:
-    """`resource == Folder::"/a"` is made `in`: walls open a folder with all that is in it, or not at all."""
+    """Rewrite `resource == Folder::"/a"` to use `in`, because the sandbox exposes a folder entirely or not at all."""
     scope = policy["resource"]
     if scope["op"] == "==" and scope["entity"]["type"] == "Folder":
         scope["op"] = "in"
@@ -253,7 +263,7 @@ def _is_in(path: str, folder: str) -> bool:
 def _cedar_request(
     principal: StepPrincipal, action: str, resource: str, is_public: bool
 ) -> tuple[dict[str, Any], str]:
-    """(request, entities) as Cedar takes them."""
+    """Return the (request, entities) pair for Cedar."""
     step, workflow, tenant = _principal_hierarchy(principal)
     resource_uid, parents = _resource(action, resource, is_public)
     entities = [
@@ -271,7 +281,7 @@ def _cedar_request(
 
 
 def _resource(action: str, resource: str, is_public: bool) -> tuple[dict[str, str], list[dict[str, str]]]:
-    """The thing, and all that it is in."""
+    """Return the resource's entity and all of its ancestors."""
     if action == "connect":
         host, _, port = resource.rpartition(":")
         labels = [] if is_ip_address(host) else host.split(".")

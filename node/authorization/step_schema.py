@@ -1,4 +1,4 @@
-"""What rules about steps may speak of, and which rules are such. Rules are as Cedar's JSON has them. Pure."""
+"""The Cedar schema for step policies, and helpers that inspect policies in Cedar's JSON form."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ STEP_RESOURCE_TYPES: Final = {
     "write": "Folder",
     "use": "Connection",
 }
-"""What a step may be permitted to do, and to what."""
+"""The resource type of each step action."""
 STEP_SCHEMA: Final = "\n".join(
     [
         "entity Tenant;",
@@ -30,26 +30,26 @@ STEP_SCHEMA: Final = "\n".join(
 
 
 def actions_of(policy: Any) -> list[str]:
-    """Those that the scope of a rule names; none where it leaves them open."""
+    """Return the actions in a policy's scope, or an empty list if it applies to all actions."""
     action = policy["action"]
     return [each["id"] for each in ([action["entity"]] if "entity" in action else action.get("entities", ()))]
 
 
 def is_step_policy(policy: Any) -> bool:
-    """Does its scope name an action of steps, or as who asks what only steps are, or are in?"""
+    """Return whether the scope names a step action, or has a step, workflow or tenant as its principal."""
     return any(each in STEP_RESOURCE_TYPES for each in actions_of(policy)) or any(
         kind in ("Step", "Workflow", "Tenant") for kind in entity_types_in(policy["principal"])
     )
 
 
 def entity_types_in(scope: Any) -> list[str]:
-    """The types that the `principal` or the `resource` of a scope names."""
+    """Return the entity types that a `principal` or `resource` scope names."""
     named = [kind for kind, _ in entities_in(scope)]
     return [scope["entity_type"], *named] if "entity_type" in scope else named
 
 
 def walk_policy_json(value: Any) -> Iterator[Any]:
-    """A piece of JSON, and all that is in it."""
+    """Yield a JSON value and every value nested in it."""
     pending = [value]
     while pending:
         part = pending.pop()
@@ -58,7 +58,7 @@ def walk_policy_json(value: Any) -> Iterator[Any]:
 
 
 def entities_in(value: Any) -> Iterator[tuple[str, str]]:
-    """(type, id) of all that a piece of a rule names."""
+    """Yield the (type, id) of every entity in a part of a policy."""
     for part in walk_policy_json(value):
         if isinstance(part, dict) and isinstance(part.get("type"), str) and isinstance(part.get("id"), str):
             yield part["type"], part["id"]

@@ -1,6 +1,6 @@
-"""What is wrong with a rule about steps, and what to write instead. Pure.
+"""Validates step policies and suggests corrections. Does no I/O.
 
-Cedar compares names as texts and knows nothing of hosts: a rule with `API.example:443` would be taken, and never match.
+Cedar compares names as plain strings, so it would accept a policy with `API.example:443` that never matches.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from node.authorization.step_schema import (
 )
 
 rule_ports_max: Final = 64
-"""That one text names: each is a listener of every walled runner that it is permitted to."""
+"""The limit on ports in one policy text. Each needs a listener in every sandboxed runner that may use it."""
 rule_addresses_max: Final = 64
-"""That its permits name; names of hosts have no bound of their own."""
+"""The limit on IP addresses in the permits of one policy text. Hostnames have no separate limit."""
 rule_folders_max: Final = 100
-"""That it names: each may be a mount."""
+"""The limit on folders in one policy text. Each may need a mount."""
 _PATH_BYTES_MAX: Final = 4095
 
 CONNECTION_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
@@ -61,11 +61,11 @@ _RESOURCE_EXAMPLES: Final = {
 }
 _PARENT_TYPES: Final = {"connect": "Domain", "secret": "Tenant", "use": "Tenant"}
 _CONTAINER_TYPES: Final = {"Domain": "resource", "Workflow": "principal", "Tenant": "principal"}
-"""Nobody who asks, and nothing that is asked for, is one of these."""
+"""The entity types that only contain others, and are never the principal or resource of a step's request."""
 
 
 def step_policy_errors(policy: Any) -> list[str]:
-    """Of one that `is_about_steps`, before Cedar's own check: that would say less."""
+    """Return the errors of a step policy. This runs before Cedar's validation, whose messages are less helpful."""
     found = [*_scope_errors(policy), *_equality_errors(policy)]
     if policy.get("annotations", {}).keys() & {"agree", "urgent"}:
         found.append(
@@ -79,7 +79,7 @@ def step_policy_errors(policy: Any) -> list[str]:
 
 
 def caller_policy_errors(policy: Any) -> list[str]:
-    """Of one about people that speaks of steps in its conditions, or as its resource."""
+    """Return an error if a policy for API callers refers to steps in its conditions or resource."""
     named = set(entities_in([policy["resource"], policy["conditions"]]))
     kinds = {kind for kind, _ in named}.union(entity_types_in(policy["resource"]))
     if kinds.isdisjoint(("Step", "Host", "Domain", "Audience", "Folder")) and not any(
@@ -90,7 +90,7 @@ def caller_policy_errors(policy: Any) -> list[str]:
 
 
 def step_limit_errors(policies: Iterable[Any]) -> list[str]:
-    """Of all rules about steps of one text, each without a fault."""
+    """Return the limits that the individually valid step policies of one text exceed together."""
     named = {(policy["effect"], *each) for policy in policies for each in entities_in(policy)}
     endpoints = [(effect, *split_endpoint(id)) for effect, kind, id in named if kind in ("Host", "Domain")]
     addresses = {host for effect, host, _ in endpoints if effect == "permit" and is_ip_address(host)}
@@ -125,7 +125,7 @@ def _scope_errors(policy: Any) -> Iterator[str]:
 
 
 def _equality_errors(policy: Any) -> Iterator[str]:
-    """Comparisons that are never true."""
+    """Yield errors for comparisons that can never be true."""
     compared: list[tuple[str, Any]] = []
     for side in ("principal", "resource"):
         scope = policy[side]
@@ -174,7 +174,7 @@ def _explain_correction(kind: str, id: str, canonical_kind: str) -> str:
 
 
 def _canonical_entity(kind: str, text: str) -> tuple[str, str]:
-    """(type, id) as it has to be written; without a port that of HTTPS is guessed. Raises HostInvalid."""
+    """Return the canonical (type, id) of a host or domain. A missing port defaults to 443. Raises `HostInvalid`."""
     host, port = _host_and_port(text)
     if host in ("", "*") or host.startswith(("*.", ".")):
         kind, host = "Domain", host.removeprefix("*").removeprefix(".")
@@ -219,7 +219,7 @@ def _folder_error(kind: str, id: str) -> str:
 
 
 def normalize_folder(path: str) -> str:
-    """As rules name it."""
+    """Return a folder path in the canonical form that policies use."""
     return normpath("/" + path.lstrip("/")) if path.startswith("/") else path
 
 

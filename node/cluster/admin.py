@@ -1,4 +1,4 @@
-"""What operators ask of a cluster: the face that the API uses, and what it answers with."""
+"""The cluster administration interface that the API uses, and its result types."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ from msgspec import Struct
 from node.cluster.regions.resilience_report import ResilienceReport
 
 MemberStatus = Literal["up", "deaf", "down", "joining", "unknown"]
-"""`deaf`: gossip says it lives, but its task link does not answer: it gets no work. `unknown`: nobody leads, and the
-node that was asked has not heard of it."""
+"""The health of a member.
+
+`deaf` means that gossip reports it alive but its task connection does not respond, so it gets no work. `unknown` means
+that there is no leader and the responding node has not heard of it.
+"""
 VoteStatus = Literal["leader", "voter", "learner", "standby", "none"]
-"""`standby`: may vote, is not needed now. `none`: a worker."""
+"""A member's role in Raft. A `standby` is eligible to vote but not currently needed, and a worker has `none`."""
 
 
 class MemberView(Struct, frozen=True, kw_only=True):
-    """One node of the cluster, as the leader sees it; while nobody leads, as the node that was asked does."""
+    """One member as the leader sees it, or as the responding node sees it if there is no leader."""
 
     id: str
     address: str  # host:port of the cluster port
@@ -28,41 +31,41 @@ class MemberView(Struct, frozen=True, kw_only=True):
     status: MemberStatus
     gossip: Literal["alive", "suspect", "dead", "left", "unknown"]
     draining: bool
-    drained: bool  # draining, and nothing runs there, and it neither leads nor votes
+    drained: bool  # draining, runs no tasks, and neither leads nor votes
     version: str
     slots: int
-    running: int | None  # None: nobody leads, so nobody counts
+    running: int | None  # None if there is no leader
     queues: list[str] | None  # None: every queue
-    labels: dict[str, str]  # with the reserved ones (node/sites.py)
+    labels: dict[str, str]  # including the reserved ones (node/sites.py)
     joined_at: float
-    lag_entries: int | None = None  # of voters and learners behind the leader
+    lag_entries: int | None = None  # how far a voter or learner trails the leader
     rtt_ms: float | None = None  # from the leader
     detail: str = ""  # why it is not up, or what it waits for
-    paused: bool = False  # gets no new tasks, and stays
+    paused: bool = False  # remains a member, but gets no new tasks
     paused_by: str = ""
     paused_since: float | None = None
     paused_reason: str = ""
-    certificate_expires_at: float | None = None  # None: it has not told the leader that answers
-    claimed_by: str = ""  # who else `paused_by` said to be
-    clock_ahead_s: float | None = None  # of the voters' clocks together; None: it has not told the leader
-    has_sandbox: bool | None = msgspec.field(
-        default=None, name="has_walls"
-    )  # it can put steps behind them; None: it has not told the leader
+    certificate_expires_at: float | None = None  # None if not reported to this leader
+    claimed_by: str = ""  # the unverified name that `paused_by` gave
+    clock_ahead_s: float | None = None  # relative to the voters' combined clock; None if not reported
+    # whether it can sandbox steps; None if not reported
+    has_sandbox: bool | None = msgspec.field(default=None, name="has_walls")
     why_no_sandbox: str = msgspec.field(default="", name="why_no_walls")
-    gone_by: float | None = None  # it drains, and will be taken away then
+    gone_by: float | None = None  # when a draining node will be shut down
     limits: Literal["kernel", "watched"] | None = (
-        None  # who holds steps to their `resources`; None: it takes none
+        None  # how `resources` limits are enforced; None if it runs no such steps
     )
     why_watched: str = ""
-    offered: dict[str, int | float] | None = None  # to such steps: processors, bytes, and what is counted
+    offered: dict[str, int | float] | None = None  # reservable CPUs, bytes and counted resources
     reserved: dict[str, int | float] | None = (
-        None  # of that; None: nobody leads, or it has not told the leader
+        None  # part of `offered`; None if there is no leader or no report
     )
-    expected_empty: tuple[float, float] | None = None  # it drains: 80 of 100 times its last task ends between
+    # 80% interval for the end of a draining node's last task
+    expected_empty: tuple[float, float] | None = None
 
 
 class ClusterView(Struct, frozen=True, kw_only=True):
-    """The cluster in one answer. None: nobody leads, so nobody knows; what is told then is what one node sees."""
+    """A summary of the cluster. Without a leader it is one node's view, and the leader-only fields are None."""
 
     cluster_id: str
     leader_id: str | None
@@ -80,15 +83,15 @@ class ClusterView(Struct, frozen=True, kw_only=True):
     tasks_queued: int | None
     tasks_running: int | None
     slots: int
-    next: str  # what the autopilot waits for or does, in words; "" when nothing is left to do
+    next: str  # the autopilot's current action or blocker; "" if idle
     feature_level: int = 1
-    feature_level_max: int = 1  # the highest that a member speaks
-    feature_level_held_by: list[str] = []  # members that do not speak it
-    trust: str = ""  # what is being replaced of CA and keys, and who holds it up; "" when nothing is
+    feature_level_max: int = 1  # the highest level that any member supports
+    feature_level_held_by: list[str] = []  # members that do not support that level
+    trust: str = ""  # the CA or key rotation in progress, and who blocks it; "" if none
 
 
 class TokenView(Struct, frozen=True, kw_only=True):
-    """A join token; `text` only in the answer to its creation."""
+    """A join token. `text` is set only in the response that creates it."""
 
     id: str
     role: Literal["voter", "worker", "any"]
@@ -100,14 +103,17 @@ class TokenView(Struct, frozen=True, kw_only=True):
 
 
 class ClusterAdmin(Protocol):
-    """Every method may raise `ThaiyyalError`; all work on every node (forwarded to the leader)."""
+    """Cluster administration. Every method works on any node, by forwarding, and may raise `ThaiyyalError`."""
 
     async def view(self) -> ClusterView: ...
 
     async def members(self) -> list[MemberView]: ...
 
     async def regions(self) -> ResilienceReport | None:
-        """Which losses of a region are survived, and where home is. None: nobody leads, or an earlier release."""
+        """Return the home region and the region failures that the cluster survives.
+
+        Returns None if there is no leader, or if the leader runs an older release.
+        """
         ...
 
     async def create_token(
@@ -119,38 +125,45 @@ class ClusterAdmin(Protocol):
     async def revoke_token(self, token_id: str) -> None: ...
 
     async def drain(self, node: str, *, on: bool, within_s: float | None = None) -> MemberView:
-        """`node`: an id, a unique prefix of one, or an address. NotFound, Conflict (it would stop the cluster).
-        `within_s`: it will be gone then."""
+        """Start or stop draining a node, given by id, unique id prefix or address.
+
+        `within_s` is the time until the node will be shut down. Raises `NotFound`, or `Conflict` if draining it would
+        stop the cluster.
+        """
         ...
 
     async def pause(self, node: str, *, on: bool, by: str, reason: str) -> MemberView:
-        """It gets no new tasks, and stays, as leader and voter too; off: it gets tasks again. `node` as for `drain`."""
+        """Stop or resume assigning tasks to a node, which keeps its vote and leadership. See `drain` for `node`."""
         ...
 
     async def leave(self) -> None:
-        """This node drains, is no member any more, and ends. Returns when that is decided."""
+        """Drain this node, remove it from the cluster and shut it down. Returns once that has been decided."""
         ...
 
     async def transfer_leadership(self, to: str | None) -> str:
-        """The id of the new leader."""
+        """Transfer leadership and return the new leader's id."""
         ...
 
     async def remove(self, node: str, *, force: bool) -> None:
-        """Forget a node for ever. Conflict when it lives and is not drained, unless `force`."""
+        """Remove a node permanently. Raises `Conflict` if it is alive and not drained, unless `force` is set."""
         ...
 
     async def revoke(self, node: str) -> None:
-        """Cut a node off, now: it is removed whatever it runs, and what it knows is replaced (gossip's keys, the CA).
-        Conflict when the cluster would stop without it."""
+        """Remove a node immediately, even if it runs tasks, and rotate the secrets that it knows (gossip keys, CA).
+
+        Raises `Conflict` if the cluster would stop without it.
+        """
         ...
 
     async def replace_trust(self, what: Literal["ca", "gossip_keys"], *, finish: bool) -> str:
-        """Begin to replace the CA or gossip's keys, or go on; where it stands. `finish`: no longer wait for members
-        that are away, who then have to join anew."""
+        """Start or continue rotating the CA or the gossip keys, and describe the progress.
+
+        With `finish`, the rotation stops waiting for absent members, which must then join again.
+        """
         ...
 
     def backup(
         self, *, with_keys: bool = False, with_audit: bool = False, with_logs: bool = False
     ) -> AsyncIterator[bytes]:
-        """A consistent copy of everything, as a stream (docs/features/backup.md)."""
+        """Stream a consistent backup of the cluster (docs/features/backup.md)."""
         ...

@@ -1,4 +1,4 @@
-"""What features do in the background of every node. Each is a `Part` in the `background.py` of its folder."""
+"""The base class for the background services of features. A feature defines its service in its `background.py`."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ T = TypeVar("T")
 
 
 class ExecutionStarter(Protocol):
-    """See `Engine.start`."""
+    """A callable that starts executions. See `Engine.start`."""
 
     async def __call__(
         self, requests: Sequence[StartRequest], *, wait_s: float = 0.0
@@ -46,7 +46,7 @@ class ExecutionStarter(Protocol):
 
 @runtime_checkable
 class StepLogArchive(Protocol):
-    """The part that writes the step logs to a backup, and reads them back in a restore."""
+    """The service that writes the step logs to a backup, and reads them back in a restore."""
 
     def backup_frames(self) -> AsyncIterator[tuple[str, list[Any]]]:
         """Yield the step logs of the cluster as (table, rows)."""
@@ -62,12 +62,12 @@ class StepLogArchive(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeContext:
-    """The node, as its parts see it."""
+    """The node's components and settings that are available to background services."""
 
     node_id: str
     cluster_id: str
     identity_manager: IdentityManager
-    api_url: Callable[[], str]  # of this node, for everybody; once it listens
+    api_url: Callable[[], str]  # this node's public URL; valid once it listens
     names: NameSettings
     data_dir: Path
     call_leader: LeaderCaller
@@ -76,38 +76,33 @@ class NodeContext:
     watch: LeaderWatch
     distances: LatencyTracker  # to other nodes and regions
     simulated_partition: SimulatedPartition  # for drills
-    control: Callable[[], ClusterControl]  # once the parts run
-    coordinator: Coordinator | None  # of a node that holds the log
+    control: Callable[[], ClusterControl]  # valid once the services run
+    coordinator: Coordinator | None  # None on a node without a Raft log
     voters: Callable[[], frozenset[str]]
-    witnesses: Callable[
-        [], frozenset[str]
-    ]  # those of the voters that are: they are given no keys, and no work
+    # the voters that get no keys and no work
+    witnesses: Callable[[], frozenset[str]]
     site: Site
     learners: Callable[[], frozenset[str]]
-    level: Callable[[], int]  # of the cluster; 1 also on a worker that no leader has told yet
-    access_broker: AccessBroker  # by which the steps that run here reach what is outside
-    hosts: HostManager  # in which the code of step packages runs
+    level: Callable[[], int]  # cluster feature level; 1 on a worker until a leader reports it
+    access_broker: AccessBroker  # controls the outside access of steps on this node
+    hosts: HostManager  # the processes that run the code of step packages
     vault: VaultManager
     payloads: PayloadService
     catalog: PackageCache  # of step packages
     worker: WorkerSettings
-    write_step_logs: Callable[[list[LogLine]], None]  # lines of attempts, as if steps had said them
-    changed_settings: Callable[
-        [], dict[str, str]
-    ]  # its settings that are not the defaults, without secrets; blocks
-    report_audit_event: Callable[[ReportedCall], None]  # the audit log, of what leaves no command
-    python_steps: Mapping[str, StepType]  # of its own modules
-    background: Mapping[
-        str, BackgroundService
-    ]  # by the names of their features; all are there when one of them runs
-    local_replica: LocalReadServer | None = None  # its replica, as it answers the readers of its region
+    write_step_logs: Callable[[list[LogLine]], None]  # adds lines to the logs of attempts
+    changed_settings: Callable[[], dict[str, str]]  # non-default settings, without secrets; blocking
+    report_audit_event: Callable[[ReportedCall], None]  # audits an action that produces no command
+    python_steps: Mapping[str, StepType]  # from this node's own modules
+    background: Mapping[str, BackgroundService]  # by feature name; complete before any service runs
+    local_replica: LocalReadServer | None = None  # serves reads within this node's region
 
     def full_voters(self) -> frozenset[str]:
-        """Those that are no witnesses."""
+        """Return the voters that are not witnesses."""
         return self.voters() - self.witnesses()
 
     def service(self, kind: type[T]) -> T:
-        """What another feature does in the background. Raises Unavailable."""
+        """Return another feature's background service by its type. Raises `Unavailable`."""
         for service in self.background.values():
             if isinstance(service, kind):
                 return service
@@ -115,14 +110,14 @@ class NodeContext:
 
 
 class BackgroundService:
-    """What a part has no use for it leaves out."""
+    """A feature's service that runs on every node. Subclasses implement `of` and the hooks that they need."""
 
     skip_on_witness: ClassVar[bool] = False
-    """Its `run` does nothing for a node that neither leads nor runs steps: a witness leaves it out."""
+    """Whether a witness skips `run`, because it is useful only on nodes that lead or run steps."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """Before the node listens to anybody."""
+        """Create the service. Called before the node accepts connections."""
         raise NotImplementedError
 
     @staticmethod
@@ -131,29 +126,31 @@ class BackgroundService:
         return []
 
     async def run(self) -> None:
-        """Until cancelled. What ends by itself ends the node."""
+        """Run until cancelled. If this returns or raises, the node stops."""
         await asyncio.Event().wait()
 
     async def prepare_stop(self) -> None:
-        """The node is about to stop, and all of it still works: end what needs its hosts, in two seconds at most."""
+        """End any work that needs the package hosts, within two seconds. Called before any part of the node stops."""
 
     async def drain(self) -> None:
-        """The node stops. Its runners have ended, and the others can still be told the rest, in a second at most."""
+        """Send remaining data to other nodes, within one second. Called at shutdown, after the runners have exited."""
 
     async def close(self) -> None:
-        """After `run` has ended."""
+        """Release resources after `run` has ended."""
 
     def unrecorded_sends(self) -> str:
-        """Asked again and again while a drill holds all writes (`Regions.holds_writes`), before it changes the leader:
-        what this one has sent to the outside and not recorded yet, for people; "": nothing."""
+        """Describe what the service has sent to external systems but not yet recorded, or return "".
+
+        A drill polls this while it pauses all writes (`RegionTables.blocks_writes`), before it changes the leader.
+        """
         return ""
 
     def figures(self) -> Mapping[str, Any]:
-        """For the metrics, under the name of the feature."""
+        """Return the values for this feature's metrics."""
         return {}
 
     def on_step_logs(self, lines: list[LogLine]) -> None:
-        """Steps that run here have said this."""
+        """Receive log lines from the steps that run on this node."""
 
     def on_audit_event(self, call: ReportedCall) -> None:
-        """A call has left no command in the log."""
+        """Receive the audit event of a call that produced no command in the Raft log."""

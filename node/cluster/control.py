@@ -1,11 +1,11 @@
-"""Carries out what operators ask of the cluster.
+"""Implements the cluster administration requests of operators.
 
-`ClusterControl` is on every node. What an operator asks goes to the leader (`asking.py`, methods "admin.*"), which
-checks it against what it sees and makes it a replicated fact: a drain is a flag, a removal is a member less. The rest
-follows from those facts by what whichever node leads then does unasked (`steering.py`), so a change of leader leaves
-nothing half done.
+Every node has a `ClusterControl`. It forwards each request to the leader (the "admin.*" methods), which validates it
+and records it in the replicated state: a drain sets a flag, and a removal deletes a member. The membership controller
+(node/cluster/membership/controller.py) does the rest on whichever node leads, so a leader change leaves nothing half
+done.
 
-Read `ClusterLens` (lens.py) for what a leader sees.
+The leader's view of the cluster comes from node/cluster/membership/observer.py.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class _NodeRequest(Struct, frozen=True):
     on: bool = True
     force: bool = False
     revoke: bool = False
-    within_s: float | None = None  # of a drain
+    within_s: float | None = None  # the deadline of a drain
 
 
 class _RotateRequest(Struct, frozen=True):
@@ -101,7 +101,9 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class ClusterControl:
-    """`ClusterAdmin` of one node. `run` in a task of the owner; `attach_log` when the log is open."""
+    """A node's implementation of `ClusterAdmin`. The owner calls `run` in a task, and `attach_log` once the log is
+    open.
+    """
 
     def __init__(
         self,
@@ -124,8 +126,11 @@ class ClusterControl:
         distances: RegionLatencySource | None = None,
         arrivals: StartCounter | None = None,
     ) -> None:
-        """`coordinator`, `workers`, `rotation`: None on nodes without a log. `token_text` makes the text of
-        a join token of its secret. `on_left` is called once when this node has left: it should end then."""
+        """Create the control. `coordinator`, `workers` and `rotation` are None on nodes without a log.
+
+        `token_text` formats a join token from its secret. `on_left` is called once after this node has left the
+        cluster, and should stop it.
+        """
         self._node_id = node_id
         self._version = version
         self._calls = calls
@@ -179,7 +184,7 @@ class ClusterControl:
             self._serve()
 
     def attach_log(self, log: RaftControl) -> None:
-        """The log is open: from now on this node may lead."""
+        """Attach the opened Raft log, after which this node can lead."""
         self._log = log
         self._observer.attach_log(log)
         self.membership.attach_log(log)
@@ -187,7 +192,7 @@ class ClusterControl:
     # ---- running ----------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Until cancelled: steer while leading, tell the leader of this node, leave when asked to."""
+        """Run the membership controller, report this node's facts, and handle leave requests, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._leave_when_asked(), name="cluster-leave")
             if self._coordinator is not None:
@@ -221,10 +226,10 @@ class ClusterControl:
     def _voters(self) -> Mapping[str, str]:
         return self._log.status().voters if self._log is not None else {}
 
-    # ---- what operators ask: on every node ----------------------------------------------------------------------
+    # ---- admin requests: client side, on every node --------------------------------------------------------
 
     async def view(self) -> ClusterView:
-        """See ClusterAdmin. Without a leader: what this node knows."""
+        """Return the leader's cluster summary, or this node's own if there is no leader."""
         try:
             return await self._call_leader(
                 "view", _EmptyRequest(), ClusterView, patience_s=self._settings.view_patience_s
@@ -235,7 +240,7 @@ class ClusterControl:
             return self._observer.view_without_leader(self._leaderless_s())
 
     async def members(self) -> list[MemberView]:
-        """See ClusterAdmin. Without a leader: what this node knows."""
+        """Return the leader's member list, or this node's own if there is no leader."""
         try:
             return await self._call_leader(
                 "members", _EmptyRequest(), list[MemberView], patience_s=self._settings.view_patience_s
@@ -255,7 +260,7 @@ class ClusterControl:
             return None
 
     def _leaderless_s(self) -> float:
-        """Since when this node knows of no leader; 0 while it knows one that does not answer."""
+        """Return how long this node has known no leader. It is 0 while a leader is known, even an unresponsive one."""
         return 0.0 if self._leaderless_since is None else self._clock() - self._leaderless_since
 
     def _leader_changed(self, leader_id: str | None, term: int) -> None:
@@ -268,7 +273,7 @@ class ClusterControl:
     async def create_token(
         self, *, role: Literal["voter", "worker", "any"], ttl_s: float, uses: int, note: str
     ) -> TokenView:
-        """See ClusterAdmin. May leave an unused token behind when the leader is lost meanwhile: its text is nowhere."""
+        """Create a join token. A leader failure can leave an extra token behind, whose secret nobody knows."""
         return await self._call_leader("create_token", _TokenRequest(role, ttl_s, uses, note), TokenView)
 
     async def tokens(self) -> list[TokenView]:
@@ -288,7 +293,7 @@ class ClusterControl:
         return await self._call_leader("pause", _PauseRequest(node, on, by, reason), MemberView)
 
     async def leave(self) -> None:
-        """See ClusterAdmin. The flag is set when it returns; `run` does the rest."""
+        """See `ClusterAdmin`. Returns once the drain flag is set, and `run` completes the departure."""
         await self._call_leader("leave", _NodeRequest(self._node_id), None)
         self._leaving.set()
 
@@ -298,7 +303,7 @@ class ClusterControl:
         try:
             return await self._call_leader("transfer", _TransferRequest(to), str, repeatable=to is not None)
         except OutcomeUnknown:
-            # The link to the old leader broke. If there is a new one, leadership has moved, which was asked for.
+            # The connection to the old leader broke. If there is a new leader, the request has had its effect.
             leader = await self._watch.wait(self._settings.view_patience_s)
             if to is None and (leader, self._watch.term) != before:
                 return leader
@@ -321,7 +326,7 @@ class ClusterControl:
     async def backup(
         self, *, with_keys: bool = False, with_audit: bool = False, with_logs: bool = False
     ) -> AsyncIterator[bytes]:
-        """See ClusterAdmin: of the leader. Ends with an error when the leader is lost meanwhile."""
+        """Stream a backup from the leader. The stream fails if the leader is lost."""
         leader = await self._watch.wait(self._settings.patience_s)
         request = b" ".join([b"keys"] * with_keys + [b"audit"] * with_audit + [b"logs"] * with_logs)
         async for chunk in self._calls.stream(leader, "admin.backup", request):
@@ -345,7 +350,7 @@ class ClusterControl:
         return msgspec.msgpack.decode(raw, type=response_type)  # type: ignore[arg-type, return-value, unused-ignore]
 
     async def _call_delete(self, method: str, request: Struct, *, patience_s: float | None = None) -> None:
-        """For what is NotFound once it is done: after an answer that was lost that means success."""
+        """Send a deletion to the leader. `NotFound` counts as success if an earlier response was lost."""
         second = False
 
         def note() -> None:
@@ -374,11 +379,13 @@ class ClusterControl:
             if await self._leave_or_be_refused():
                 log.info("this node has left the cluster", extra={"event": "cluster.left"})
                 self._on_left()
-                await asyncio.Event().wait()  # the node ends now, and that cancels this
+                await asyncio.Event().wait()  # cancelled when the node stops
 
     async def _leave_or_be_refused(self) -> bool:
-        """Who is forgotten loses its links, maybe before it has the answer, and a voter its leader, too: that others
-        refuse it is answer enough."""
+        """Leave the cluster, and treat rejection by peers as confirmation.
+
+        A removed node loses its connections, and a voter also loses its leader, possibly before the response arrives.
+        """
         steps = [asyncio.ensure_future(work) for work in (self._leave(), self._wait_refused())]
         try:
             done, _ = await asyncio.wait(steps, return_when=asyncio.FIRST_COMPLETED)
@@ -397,7 +404,7 @@ class ClusterControl:
             await asyncio.sleep(self._settings.leave_poll_s)
 
     async def _leave(self) -> bool:
-        """Wait until nothing is here any more, then be forgotten. False when the drain was taken back."""
+        """Wait until this node is drained, then remove it. Returns False if the drain was cancelled."""
         tasks_until = self._clock() + self._settings.leave_drain_s
         while True:
             try:
@@ -413,12 +420,12 @@ class ClusterControl:
                     await self._call_delete("remove", request, patience_s=self._settings.leave_patience_s)
                     return True
             except NotFound:
-                return True  # somebody has removed it meanwhile
-            except ThaiyyalError as error:  # whatever it is, the drain is a fact, and the next try may do
+                return True  # already removed by someone else
+            except ThaiyyalError as error:  # the drain is recorded, so any error can be retried
                 log.info("leaving goes on", extra={"event": "cluster.leave_waits", "reason": str(error)})
             await asyncio.sleep(self._settings.leave_poll_s)
 
-    # ---- what operators ask: on the leader ------------------------------------------------------------------------
+    # ---- admin requests: handlers on the leader ------------------------------------------------------------
 
     def _serve(self) -> None:
         self._calls.serve(facts.METHOD, self._facts_registry.handle_report)
@@ -455,8 +462,10 @@ class ClusterControl:
         self._calls.serve(f"admin.{method}", handler)
 
     def _check_may_remove(self, sender: str, request: Any) -> None:
-        """A worker may remove itself, as it does when it leaves. A removal cannot be undone, and one that was broken
-        into could take all others away."""
+        """Reject a worker's request to remove any node but itself.
+
+        Removal is permanent, so a compromised worker could otherwise remove all other nodes.
+        """
         coordinator, _ = self._coordinator_and_log()
         roles = {member.id: member.role for member in coordinator.members()}
         if roles.get(sender) == "worker" and request.node != sender:
@@ -552,7 +561,7 @@ class ClusterControl:
         self.membership.poke()
 
     def _refuse_last(self, member: ClusterMember, verb: str) -> None:
-        """Conflict when nothing would run, or nobody could vote, without `member`."""
+        """Raise `Conflict` if no node could run tasks, or none could vote, without `member`."""
         coordinator, _ = self._coordinator_and_log()
         others = [other for other in coordinator.members() if other.id != member.id]
         if not others:
@@ -610,7 +619,11 @@ class ClusterControl:
         return await replicated.transfer_leadership(target.id)
 
     def _manual_transfer_targets(self, memory: AutopilotMemory) -> list[str]:
-        """Not those of a drained region. The end of a drill gives the office back to the region that it silenced."""
+        """Return the voters to which an operator may transfer leadership.
+
+        Drained regions are excluded. A drill blocks transfers until its last phase, which returns leadership to the
+        isolated region.
+        """
         now = self._observer.cluster_now()
         if (regions := self._observer.regions_now(now)) is None:
             return self._observer.successors(memory)
@@ -670,7 +683,7 @@ class ClusterControl:
         return await self._rotation.replace_gossip_keys()
 
     async def _expel(self, node_id: str) -> None:
-        """What it has is committed as lost first: afterwards nobody would wait for its word."""
+        """Commit the node's tasks as lost before its removal, after which nothing would wait for its results."""
         if self._workers is None:
             return
         try:
@@ -707,7 +720,7 @@ class ClusterControl:
         )
 
     async def _wait_out_of_log(self, node_id: str) -> None:
-        """The autopilot takes a voter that is no member out of the log. What is not done in time goes on."""
+        """Wait briefly for the autopilot to take a removed member out of Raft. It continues after the timeout."""
         deadline = self._clock() + self._settings.removal_wait_s
         while self.membership.leads() and self._clock() < deadline:
             assert self._log is not None
@@ -719,9 +732,9 @@ class ClusterControl:
 
 
 def resolve_member(members: list[ClusterMember], node: str) -> ClusterMember:
-    """The member that `node` names: its id, its address, or a prefix that only its id has.
+    """Return the member that `node` names by id, address or unique id prefix.
 
-    Raises NotFound; RequestInvalid when several fit.
+    Raises `NotFound`, or `RequestInvalid` if several members match.
     """
     for member in members:
         if member.id == node:
@@ -760,5 +773,5 @@ def _translate_raft_error(error: log_errors.RaftError) -> Exception:
     if isinstance(error, log_errors.MembershipRefused):
         return Conflict(str(error))
     if isinstance(error, log_errors.Unavailable):
-        return Conflict(str(error))  # a transfer that the other did not take up: nothing has changed
+        return Conflict(str(error))  # the target did not accept the transfer; nothing changed
     return Unavailable(str(error)) if error.definite else OutcomeUnknown(str(error))

@@ -1,4 +1,4 @@
-"""Times of what the leader does for the cluster, and of what operators ask."""
+"""Timeouts and intervals for cluster administration and membership changes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from node.cluster.membership.autopilot import AutopilotSettings
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ControlSettings:
-    """Of `control.py` and `steering.py`."""
+    """Settings of `ClusterControl` and the membership controller."""
 
     autopilot: AutopilotSettings = field(default_factory=AutopilotSettings)
     is_witness: bool = False

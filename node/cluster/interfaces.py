@@ -1,4 +1,4 @@
-"""What the control of the cluster needs of the other parts: small Protocols, so that each can be tested alone."""
+"""Small Protocols for the components that cluster control depends on, so that it can be tested in isolation."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from raft.machine import RaftStatus
 
 
 class ControlCalls(UnaryRpc, Protocol):
-    """`node.links.calls.Calls`; a call to the own node runs the handler here."""
+    """The required subset of `node.peers.rpc.PeerRpc`. A call to the local node runs the handler directly."""
 
     def serve_stream(self, method: str, handler: Callable[[str, bytes], AsyncIterator[bytes]]) -> None: ...
 
@@ -27,7 +27,7 @@ class ControlCalls(UnaryRpc, Protocol):
 
 
 class RaftControl(Protocol):
-    """`raft.Raft`."""
+    """The required subset of `raft.Raft`."""
 
     @property
     def is_leader(self) -> bool: ...
@@ -47,7 +47,7 @@ class RaftControl(Protocol):
 
 
 class MembershipStore(Protocol):
-    """`node.coordinator.coordinator.Coordinator`."""
+    """The required subset of `node.coordinator.coordinator.Coordinator`."""
 
     clock: Clock
 
@@ -106,35 +106,41 @@ class MembershipStore(Protocol):
 
 
 class WorkerDirectory(Protocol):
-    """`node.coordinator.leader.remote.RemoteWorkers`: of use while this node leads."""
+    """The required subset of `node.coordinator.leader.workers.remote_workers.RemoteWorkers`. Meaningful only on the
+    leader.
+    """
 
     def status_of(self, node_id: str) -> str:
-        """up | joining | deaf | down"""
+        """Return `up`, `joining`, `deaf` or `down`."""
         ...
 
     def running_of(self, node_id: str) -> int:
-        """Tasks that it has now."""
+        """Return the number of tasks that the node currently has."""
         ...
 
     def why_no_sandbox(self, node_id: str) -> str | None:
-        """What it lacks for them; "": it has walls. None: it has not told."""
+        """Return why the node cannot sandbox steps, "" if it can, or None if it has not reported."""
         ...
 
     def empty_at(self, node_id: str, gone_by: float | None) -> tuple[float, float] | None:
-        """When the last of these is expected to end. None: too little is known."""
+        """Return the interval in which the node's last task is expected to end, or None if there is too
+        little data.
+        """
         ...
 
     def capacity_of(self, node_id: str) -> tuple[ResourceOffer, ResourceSize] | None:
-        """What it offers to steps with `resources`, and what of that is reserved. None: it has told no offer."""
+        """Return the node's reservable capacity and the reserved part of it, or None if it has reported none."""
         ...
 
     async def expel(self, node_id: str) -> None:
-        """Before a removal: what it has is committed as lost."""
+        """Commit the node's tasks as lost, in preparation for its removal."""
         ...
 
 
 class RotationControl(Protocol):
-    """`node.cluster.rotating.Rotating`: of use while this node leads."""
+    """The required subset of `node.cluster.pki.rotation_controller.RotationController`. Meaningful only on
+    the leader.
+    """
 
     async def replace_ca(self, *, finish: bool) -> str: ...
 
@@ -146,13 +152,13 @@ class RotationControl(Protocol):
 
 
 class GossipStateSource(Protocol):
-    """`node.cluster.neighbours.Neighbours`."""
+    """The required subset of `node.cluster.membership.discovery.PeerDiscovery`."""
 
     def state_of(self, node_id: str) -> GossipState: ...
 
 
 class PeerStatusSource(Protocol):
-    """`node.links.mesh.Mesh`."""
+    """The required subset of `node.peers.mesh.Mesh`."""
 
     def is_up(self, peer: str, cls: TrafficClass) -> bool: ...
 

@@ -1,4 +1,4 @@
-"""Who leads, as far as this node knows: from the log on voters, from the leader's own word on workers."""
+"""Tracks the current leader. Voters learn it from Raft, and workers from the leader itself."""
 
 from __future__ import annotations
 
@@ -15,15 +15,19 @@ OnChange = Callable[[str | None, int], None]
 
 
 class LeaderWatch:
-    """The newest (leader, term). Everything on one event loop."""
+    """The latest known leader and term. It must be used from a single event loop."""
 
     def __init__(self) -> None:
         self.leader_id: str | None = None
         self.term = 0
         self.vicinity: RegionTopology | None = None
-        """While this node knows of another region: what answers in the leader's place, and whether it is reached."""
+        """Routes region-local reads and tracks whether the leader is reachable. None unless another region
+        is known.
+        """
         self.is_standby: Callable[[], bool] = lambda: False
-        """Has this node a replica that no leader keeps up (standby.py)? Then it asks as one without any does."""
+        """Whether no leader updates this node's replica (node/cluster/membership/standby.py). It then acts as if it had
+        none.
+        """
         self.has_current_access_data: Callable[[], bool] = lambda: not self.is_standby()
         """Whether this node has a replica with recent tokens, rules and grants. See access_freshness.py."""
         self.leaderless_s: Callable[[], float] = lambda: 0.0
@@ -36,7 +40,7 @@ class LeaderWatch:
         self._listeners.append(listener)
 
     def set(self, leader_id: str | None, term: int) -> None:
-        """Word of a term: what is older than what is known is ignored. None: the term has no leader (yet)."""
+        """Record the leader of a term, or None if it has none yet. Terms older than the known one are ignored."""
         if term < self.term or (leader_id, term) == (self.leader_id, self.term):
             return
         self.leader_id, self.term = leader_id, term
@@ -46,11 +50,11 @@ class LeaderWatch:
             listener(leader_id, term)
 
     async def wait(self, timeout_s: float) -> str:
-        """The leader's id. Raises Unavailable when none is known within `timeout_s`."""
+        """Return the leader's id. Raises `Unavailable` if none is known within `timeout_s`."""
         return await self.wait_after(0, timeout_s)
 
     async def wait_after(self, term: int, timeout_s: float) -> str:
-        """The leader of a term later than `term`. Raises Unavailable when none is known within `timeout_s`."""
+        """Return the leader of a term after `term`. Raises `Unavailable` if none is known within `timeout_s`."""
         try:
             async with asyncio.timeout(timeout_s):
                 while self.leader_id is None or self.term <= term:

@@ -1,5 +1,8 @@
-"""What any node knows of the cluster's step packages. The leader has each one look again after a change, and when it
-has reported (node/features/packages/spreading.py): nobody polls."""
+"""Each node's cache of the cluster's step packages.
+
+Nodes do not poll. The leader makes a node refresh after each change, and after the node reports in
+(node/features/integrations/packages/distribution.py).
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ _PATIENCE_S: Final = 2.0
 
 
 class PackageRevisions(Query[dict[str, str]], frozen=True, tag=1):
-    """By pin."""
+    """Returns the revision of every package, by pin."""
 
     method = "engine.packages"
     asked_by = "any node"
@@ -29,7 +32,7 @@ class PackageRevisions(Query[dict[str, str]], frozen=True, tag=1):
 
 
 class GetPackage(Query[StoredPackage | None], frozen=True, tag=2):
-    """One at a time: all of them may be more than a message holds."""
+    """Returns one package. They are fetched individually, because all of them may not fit in one message."""
 
     method = "engine.packages"
     asked_by = "any node"
@@ -40,29 +43,29 @@ class GetPackage(Query[StoredPackage | None], frozen=True, tag=2):
 
 
 class PackageCache:
-    """`rows` and `known` are what was heard last, and the same objects until that changes."""
+    """Caches the leader's package list. `rows` and `known` remain the same objects until the list changes."""
 
     def __init__(
         self, ask: LeaderCaller | None = None, level: Callable[[], int] = lambda: PACKAGES_LEVEL
     ) -> None:
-        """Without somebody to ask it stays empty."""
+        """Create the cache. It stays empty if it has no way to call the leader."""
         self._call_leader = ask
         self._level = level
         self._fetching = asyncio.Lock()
         self.rows: Mapping[str, StoredPackage] = {}
         self.known = PackageCatalog()
         self.unpacked: Callable[[], Mapping[str, Sequence[Wheel]]] = dict
-        """What this node has, by pin; a package's own wheel is the first."""
+        """Returns the wheels on this node, by pin. A package's own wheel comes first."""
 
     async def shelf(self) -> PackageCatalog:
-        """As the leader has it; when none answers soon, as it was."""
+        """Return the leader's current packages, or the cached ones if it does not respond quickly."""
         with suppress(ThaiyyalError, TimeoutError):
             async with asyncio.timeout(_PATIENCE_S):
                 await self.refresh()
         return self.known
 
     async def row(self, pin: str) -> StoredPackage:
-        """Asks only for one that is not known. Raises NotFound, Unavailable."""
+        """Return a package, refreshing only on a cache miss. Raises `NotFound` or `Unavailable`."""
         if pin not in self.rows:
             await self.refresh()
         if pin not in self.rows:
@@ -70,15 +73,14 @@ class PackageCache:
         return self.rows[pin]
 
     async def refresh(self) -> None:
-        """Raises Unavailable."""
+        """Fetch changed packages from the leader. Raises `Unavailable`."""
         if self._call_leader is None or self._level() < PACKAGES_LEVEL:
             return
         if self._has(await self._call_leader(PackageRevisions())):
             return
         async with self._fetching:
-            revisions = await self._call_leader(
-                PackageRevisions()
-            )  # whoever had the lock may know newer ones
+            # the previous lock holder may have seen newer ones
+            revisions = await self._call_leader(PackageRevisions())
             if self._has(revisions):
                 return
             rows = {}
@@ -95,7 +97,7 @@ class PackageCache:
 
 
 def package_not_found(name: str) -> NotFound:
-    """`name` may be a pin."""
+    """Return the error for an unknown package name or pin."""
     return NotFound(
         f"the cluster has no package {name[:200]}; `thaiyyal-node packages list` shows those it has"
     )

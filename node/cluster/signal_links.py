@@ -1,4 +1,4 @@
-"""Addresses for signals, as the runners of this node are to make them."""
+"""Provides this node's runners with what they need to create signed links for signals."""
 
 from __future__ import annotations
 
@@ -14,22 +14,24 @@ _MENTIONED: Final = re.compile(rb"\blink\b")
 
 
 class SignalLinkSource:
-    """Of one node."""
+    """Supplies the signing key and base URL for the signed links of one node."""
 
     def __init__(self, vault: VaultManager, base: Callable[[], str]) -> None:
-        """`base`: how the API of this node is called from outside."""
+        """Create the source. `base` returns the public URL of this node's API."""
         self._vault = vault
         self._base = base
 
     async def ready_for(self, definition: bytes) -> None:
-        """Before steps of this definition run: if they may make addresses, see that there is a key. Raises Unavailable.
-        One that cannot be opened here is an error of the step that needs it."""
+        """Ensure that a signing key exists if the definition may create signed links. Raises `Unavailable`.
+
+        If this node cannot decrypt the key, only the step that needs it fails.
+        """
         if _MENTIONED.search(definition) is not None:
             with contextlib.suppress(KeyMissing):
                 await self._vault.ready_link_key()
 
     def convert(self, execution_id: str) -> LinkSigner:
-        """Raises KeyMissing."""
+        """Return the link parameters for an execution. Raises `KeyMissing`."""
         key = self._vault.link_key()
         if key is None:
             raise KeyMissing("the cluster has no key for such addresses yet; try again in a moment")

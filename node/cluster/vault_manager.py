@@ -1,13 +1,13 @@
-"""What this node can open: data keys for the API and the runners, secrets for the tasks that name them.
+"""Decrypts data keys for the API and the runners, and secrets for the tasks that reference them.
 
-The rows are replicated (node/coordinator/state/vault.py), sealed under master keys that only the nodes' processes have.
-How a node comes to know them is in vault_rows.py.
+The vault's rows are replicated (node/coordinator/state/resources/vault.py), and encrypted with master keys that only
+the node processes have. `vault_rows.py` explains how a node obtains the rows.
 
-A runner gets the data keys of the tenants whose tasks it runs, and of secrets those that the task names; never a master
-key. A tenant gets its first data key with the first thing that is sealed for it; from then on every node seals for it.
+A runner gets the data keys of the tenants whose tasks it runs, and the secrets that each task names. It never gets a
+master key. A tenant's first data key is created when its first value is encrypted. From then on, every node encrypts
+that tenant's values.
 
-The cluster has one secret of its own: what addresses for signals are made with. It is there without a master key too,
-and lies in the state as it is then.
+The cluster has one secret of its own, the key for signed links. Without a master key, it is stored unencrypted.
 """
 
 from __future__ import annotations
@@ -33,32 +33,35 @@ from node.identity.master_keys import ID_BYTES, MasterKeyInvalid, MasterKeys
 from node.values import signed_links
 from node.values.encryption import KEY_BYTES, KEY_ID_BYTES, SALT_BYTES, DataKey, TenantEncryptor, TenantKeys
 
-HAS_MASTERS: Final = "vault.has_masters"  # of the leader
+HAS_MASTERS: Final = "vault.has_masters"  # served by the leader
 SECRET_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,99}")
 SECRET_CHARS_MIN: Final = 6
-"""A shorter one could not be told from ordinary text, and is guessed quickly."""
+"""The minimum length of a secret. A shorter one looks like ordinary text and is easy to guess."""
 SECRET_BYTES_MAX: Final = 64 * 1024
-_KEY_IDS: Final = 0xFF000000  # what begins higher is marked (node/values/marked.py)
+_KEY_IDS: Final = 0xFF000000  # higher ids denote classified values (node/values/classified_format.py)
 _STALE_S: Final = 5.0
-"""A node without a replica looks again after so long whether a tenant's values are sealed."""
+"""The time after which a node without a replica checks again whether a tenant's values are encrypted."""
 
 _CLASS_KEY: Final[tuple[RowKind, str]] = ("classes", "key")
 _LINK_KEY: Final = "key of links"
-"""A secret of no tenant. One that is not sealed is as long as the key."""
+"""The name of the cluster's key for signed links. An unencrypted value is recognized by its length."""
 
 
 class SecretView(Struct, frozen=True):
-    """What anybody may know of a secret."""
+    """The metadata of a secret, without its value."""
 
     name: str
     created_at: float
     changed_at: float
-    place: str | None = None  # of one that is linked
+    place: str | None = None  # the external location of a linked secret
 
 
 class EncryptionOverview(Struct, frozen=True):
-    """Master keys by id: those of this node, the current one first; rows of the cluster under each; data keys of each
-    tenant."""
+    """A summary of the encryption keys.
+
+    `masters` lists the ids of this node's master keys, current one first. `in_use` counts the rows per master key, and
+    `tenants` counts the data keys per tenant.
+    """
 
     encrypts: bool
     current: str
@@ -68,14 +71,14 @@ class EncryptionOverview(Struct, frozen=True):
 
 
 class KeyMissing(Unavailable):
-    """What is sealed cannot be opened here: this node has no master key, or not the right one. Another may have it."""
+    """This node lacks the master key that is needed to decrypt a value. Another node may have it."""
 
     code = "key_missing"
 
 
 @dataclass(slots=True)
 class _UnwrappedKeys:
-    """The data keys of a tenant as they were at some revision of its rows."""
+    """The decrypted data keys of a tenant, at one revision of its rows."""
 
     revision: tuple[int, int]
     rows: list[tuple[VaultRow, str]]
@@ -84,7 +87,7 @@ class _UnwrappedKeys:
 
 
 class VaultManager(VaultRows):
-    """One for each node. Methods that are no coroutines are quick: they ask nobody."""
+    """Manages data keys and secrets on one node. The synchronous methods are fast and make no remote calls."""
 
     def __init__(
         self,
@@ -97,8 +100,11 @@ class VaultManager(VaultRows):
         is_witness: bool = False,
         rng: random.Random | None = None,
     ) -> None:
-        """`encrypts`: seal the values of tenants that have no data key yet, too. `is_witness`: to have no master key is
-        no mistake here."""
+        """Create the manager.
+
+        With `encrypts`, values are also encrypted for tenants that have no data key yet. With `is_witness`, a missing
+        master key is not a configuration error.
+        """
         super().__init__(calls, leader_client, coordinator)
         self._masters = masters
         self.has_masters: Final = masters is not None
@@ -109,27 +115,29 @@ class VaultManager(VaultRows):
         self._creation_locks: dict[str, asyncio.Lock] = {}
         self._is_keyless_witness = is_witness and masters is None
         self._no_master = _AT_WITNESS if is_witness else _NO_MASTER
-        self._leader_has_masters = False, float("-inf")  # and when it has said so
+        self._leader_has_masters = False, float("-inf")  # (response, time of the response)
         if coordinator is not None:
             calls.serve(HAS_MASTERS, self._on_has_masters)
 
     # ---- data keys --------------------------------------------------------------------------------------------
 
     def keys(self, tenant: str) -> TenantKeys | None:
-        """The data keys of a tenant, the same object until they change; None: nothing is sealed for it.
+        """Return a tenant's data keys, or None if its values are not encrypted.
 
-        Raises KeyMissing.
+        The same object is returned until the keys change. Raises `KeyMissing`.
         """
         found = self._unwrapped_keys(tenant)
         return None if found is None else found.keys
 
     def encryptor(self, tenant: str) -> TenantEncryptor | None:
-        """To seal and open in this process; None: nothing is sealed for the tenant. Raises KeyMissing."""
+        """Return this process's encryptor for a tenant, or None if its values are not encrypted. Raises
+        `KeyMissing`.
+        """
         found = self._unwrapped_keys(tenant)
         return None if found is None else found.encryptor
 
     def _unwrapped_keys(self, tenant: str) -> _UnwrappedKeys | None:
-        """Looked for anew only when something of the tenant may have changed: this is asked for each task."""
+        """Return a tenant's decrypted keys. They are cached by revision, because every task needs them."""
         rows = self._known(tenant)[1]
         if not rows or (len(rows) == 1 and _CLASS_KEY in rows):
             return None
@@ -155,7 +163,7 @@ class VaultManager(VaultRows):
         return found
 
     async def encryptor_for_new(self, tenant: str) -> TenantEncryptor | None:
-        """As `sealer`, for what is about to enter the cluster: with `encrypts` the tenant gets its first key."""
+        """Return the encryptor for incoming values. With `encrypts`, create the tenant's first key if needed."""
         if self._is_keyless_witness and await self._others_have_masters():
             raise KeyMissing(self._no_master)
         if self._coordinator is None or self._leader_client.is_standby():
@@ -172,7 +180,10 @@ class VaultManager(VaultRows):
             return self.encryptor(tenant)
 
     async def _others_have_masters(self) -> bool:
-        """Then a witness without them takes no value: it could let into the log in plain what others would seal."""
+        """Return whether the leader has master keys.
+
+        If so, a witness without them must reject values, because it would log plaintext that other nodes would encrypt.
+        """
         has, checked_at = self._leader_has_masters
         now = asyncio.get_running_loop().time()
         if now - checked_at > _STALE_S:
@@ -185,9 +196,10 @@ class VaultManager(VaultRows):
         return b"yes" if self.has_masters else b"no"
 
     async def new_data_key(self, tenant: str) -> str:
-        """From here on the tenant's values are sealed under a new key; the older ones stay, to open with. Its id."""
+        """Create a data key for the tenant's new values and return its id. Older keys remain for decryption."""
         first = self.keys(tenant) is None
-        # of two nodes that make the first key of a tenant at once, one must win: it marks what is compared
+        # The first key has a fixed id, so that only one of two concurrent creators wins. Comparisons of values depend
+        # on it.
         name = "00" * KEY_ID_BYTES if first else f"{self._rng.randrange(1, _KEY_IDS):08x}"
         value = self._wrap(tenant, "key", name, self._rng.randbytes(KEY_BYTES))
         try:
@@ -198,14 +210,14 @@ class VaultManager(VaultRows):
         await self.catch_up(tenant)
         return name
 
-    # ---- the key of classes -----------------------------------------------------------------------------------
+    # ---- the key for classified data -----------------------------------------------------------------------
 
     def has_class_key(self, tenant: str) -> bool:
-        """Has the tenant ever marked something, as far as is known here?"""
+        """Return whether the tenant has ever classified a value, as far as this node knows."""
         return tenant in self._class_keys or _CLASS_KEY in self._known(tenant)[1]
 
     def class_key(self, tenant: str) -> bytes | None:
-        """What every marked value of the tenant needs; None: it has none. Raises KeyMissing."""
+        """Return the key that all of the tenant's classified values need, or None. Raises `KeyMissing`."""
         if tenant not in self._class_keys:  # it never changes
             row = self._known(tenant)[1].get(_CLASS_KEY)
             if row is None:
@@ -214,10 +226,12 @@ class VaultManager(VaultRows):
         return self._class_keys[tenant]
 
     async def ready_class_key(self, tenant: str) -> bytes:
-        """The same, made if there is none; the cluster has feature level 8. Raises RequestInvalid without a master
-        key, KeyMissing, Unavailable."""
+        """Return the tenant's key for classified values, creating it if needed. Requires cluster feature level 8.
+
+        Raises `RequestInvalid` without a master key, `KeyMissing` or `Unavailable`.
+        """
         while (key := self.class_key(tenant)) is None:
-            with acting_as(None):  # whoever is served now has not asked for it
+            with acting_as(None):  # not an action of the current caller
                 await self.catch_up(tenant)
                 if self.has_class_key(tenant):
                     continue
@@ -232,7 +246,7 @@ class VaultManager(VaultRows):
     # ---- secrets ----------------------------------------------------------------------------------------------
 
     async def set_secret(self, tenant: str, name: str, value: str) -> None:
-        """Durable when it returns. Raises RequestInvalid, Overloaded, KeyMissing."""
+        """Store a secret durably. Raises `RequestInvalid`, `Overloaded` or `KeyMissing`."""
         check_secret_name(name)
         data = value.encode("utf-8", "surrogatepass")
         if len(value) < SECRET_CHARS_MIN:
@@ -246,11 +260,11 @@ class VaultManager(VaultRows):
         )
 
     async def delete_secret(self, tenant: str, name: str) -> None:
-        """Raises NotFound."""
+        """Delete a secret. Raises `NotFound`."""
         await self._delete(tenant, name)
 
     async def list_secrets(self, tenant: str) -> list[SecretView]:
-        """By name."""
+        """Return the metadata of the tenant's secrets, sorted by name."""
         await self.catch_up(tenant)
         rows, links = self._known(tenant)[1], self.links(tenant)
         return [
@@ -260,7 +274,7 @@ class VaultManager(VaultRows):
         ]
 
     def secrets(self, tenant: str, names: Iterable[str]) -> dict[str, str]:
-        """Those of these that there are. Raises KeyMissing."""
+        """Return the values of the named secrets that exist. Raises `KeyMissing`."""
         rows = self._known(tenant)[1]
         found = {name: rows.get(("secret", name)) for name in names}
         return {
@@ -272,34 +286,34 @@ class VaultManager(VaultRows):
     # ---- connections ------------------------------------------------------------------------------------------
 
     def encrypt_credentials(self, tenant: str, name: str, value: bytes) -> bytes:
-        """The secret fields of a connection, as its row has them. Raises RequestInvalid without a master key."""
+        """Encrypt a connection's secret fields for its row. Raises `RequestInvalid` without a master key."""
         if self._masters is None:
             text = f"the secret fields of a connection are sealed, and {self._no_master}"
             raise RequestInvalid(text, code="master_key_needed", status=409)
         return self._wrap(tenant, "credentials", name, value)
 
     def decrypt_credentials(self, tenant: str, name: str, encrypted: bytes) -> bytes:
-        """Raises KeyMissing."""
+        """Decrypt a connection's secret fields. Raises `KeyMissing`."""
         return self._unwrap(tenant, "credentials", name, encrypted)
 
-    # ---- links ------------------------------------------------------------------------------------------------
+    # ---- signed links --------------------------------------------------------------------------------------
 
     def link_key(self) -> bytes | None:
-        """What addresses for signals are made with, as far as is known here; None: there is none. Raises KeyMissing."""
+        """Return the key for signed links, or None if this node knows of none. Raises `KeyMissing`."""
         row = self._known(CLUSTER)[1].get(("secret", _LINK_KEY))
         return None if row is None else self._unwrap(CLUSTER, "secret", _LINK_KEY, row.value)
 
     async def ready_link_key(self) -> None:
-        """Returns when there is one, and it is known here. Raises KeyMissing, Unavailable."""
+        """Ensure that the key for signed links exists and is known here. Raises `KeyMissing` or `Unavailable`."""
         if self.link_key() is None:
-            with acting_as(None):  # whoever is served now has not asked for it
+            with acting_as(None):  # not an action of the current caller
                 await self.catch_up(CLUSTER)
                 if self.link_key() is None:
                     with contextlib.suppress(Conflict):  # another node was faster
                         await self._put_link_key(b"")
 
     async def new_link_key(self) -> None:
-        """From here on; addresses that were made before lead nowhere. Raises Conflict, KeyMissing, Unavailable."""
+        """Replace the key, which invalidates all signed links. Raises `Conflict`, `KeyMissing` or `Unavailable`."""
         await self.catch_up(CLUSTER)
         row = self._known(CLUSTER)[1].get(("secret", _LINK_KEY))
         await self._put_link_key(b"" if row is None else row.value)
@@ -328,7 +342,7 @@ class VaultManager(VaultRows):
             raise KeyMissing(f"the {kind} {name} of tenant {tenant} cannot be opened: {error}") from None
 
     def problem(self) -> str:
-        """Why this node cannot open what its replica has; "" when it can."""
+        """Explain why this node cannot decrypt its replica's rows, or return "" if it can."""
         if self._coordinator is None:
             return ""
         vault = self._coordinator.replica.state.vault
@@ -343,7 +357,7 @@ class VaultManager(VaultRows):
         return ""
 
     async def overview(self) -> EncryptionOverview:
-        """Which master keys there are here, and which the cluster's rows need."""
+        """Return the master keys that this node has, and those that the cluster's rows need."""
         in_use: dict[str, int] = {}
         tenants: dict[str, int] = {}
         for tenant in await self._tenants():
@@ -359,9 +373,9 @@ class VaultManager(VaultRows):
         return EncryptionOverview(self.encrypts, masters[0] if masters else "", masters, in_use, tenants)
 
     async def rewrap(self) -> int:
-        """Seal everything that is kept anew under the current master key. How much was.
+        """Re-encrypt all rows with the current master key, and return how many were changed.
 
-        One row after the other: broken off, it goes on where it was when it is called again.
+        Rows are processed one at a time, so another call resumes an interrupted one.
         """
         if self._masters is None:
             raise KeyMissing(self._no_master)
@@ -376,20 +390,20 @@ class VaultManager(VaultRows):
                 try:
                     await self._put(VaultPutRequest(tenant, kind, name, again, row.value))  # type: ignore[arg-type]
                 except Conflict:
-                    continue  # changed, or rewrapped by another, meanwhile: under a key that is as new
+                    continue  # concurrently rewritten with an equally new key
                 done += 1
         return done
 
 
 def check_secret_name(name: str) -> None:
-    """Raises RequestInvalid."""
+    """Raise `RequestInvalid` if the name is not a valid secret name."""
     if not SECRET_NAME.fullmatch(name):
         text = "the name of a secret is 1 to 100 letters, digits and _, and does not begin with a digit"
         raise RequestInvalid(text, code="secret_name_invalid")
 
 
 def _is_plain(tenant: str, value: bytes) -> bool:
-    """Is it the key of links, made where there was no master key?"""
+    """Return whether the value is a signed-link key that was created without a master key."""
     return tenant == CLUSTER and len(value) == signed_links.KEY_BYTES
 
 

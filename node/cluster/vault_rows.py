@@ -1,8 +1,8 @@
-"""What the cluster keeps for tenants, as this node knows it: sealed rows, links, connections, and access rules.
+"""A node's view of each tenant's vault: encrypted rows, linked secrets, connections and access policies.
 
-A node reads them of its own replica, or of the leader when that knows better: each batch of tasks says which entry of
-the log had the last change, and a task is not handed to a runner before its node has seen that. Answers to
-heartbeats say the same, for tasks that run already.
+A node reads them from its replica, or from the leader if the replica is behind. Each task batch carries the log index
+of the last change, and a task is not given to a runner until the node has caught up with it. Heartbeat responses carry
+the same index, for tasks that are already running.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.resources.vault import RowKind, VaultRow, links_in
 from node.errors import Conflict, NotLeader, OutcomeUnknown, Unavailable
 
-ROWS: Final = "vault.rows"  # of a node with a replica, in practice the leader; the payload is a tenant
-TENANTS: Final = "vault.tenants"  # of the leader
-PUT: Final = "vault.put"  # of the leader
-DELETE: Final = "vault.delete"  # of the leader
+ROWS: Final = "vault.rows"  # served by a replica, usually the leader; the payload is a tenant
+TENANTS: Final = "vault.tenants"  # served by the leader
+PUT: Final = "vault.put"  # served by the leader
+DELETE: Final = "vault.delete"  # served by the leader
 
 _PATIENCE_S: Final = 10.0
 
@@ -31,15 +31,15 @@ Rows = Mapping[tuple[str, str], VaultRow]
 
 
 class VaultRowsResponse(Struct, frozen=True, array_like=True):
-    """What is kept for a tenant. `index`: of the log's entry up to which that is so."""
+    """The vault rows and policies of a tenant, as of the log entry `index`."""
 
     index: int
     rows: list[tuple[str, str, VaultRow]]  # kind, name, row
-    rules: tuple[str, ...] = ()  # of all tenants, then its own
+    rules: tuple[str, ...] = ()  # the cluster-wide policies, then the tenant's own
 
 
 class VaultPutRequest(Struct, frozen=True, array_like=True):
-    """See `commands.PutSealed`."""
+    """See `commands.PutVaultRow`."""
 
     tenant: str
     kind: RowKind
@@ -56,7 +56,7 @@ class VaultDeleteRequest(Struct, frozen=True, array_like=True):
 
 
 class RpcRegistrar(Protocol):
-    """What is needed of node.links.Calls."""
+    """The method of `node.peers.rpc.PeerRpc` that registers handlers."""
 
     def serve(self, method: str, handler: Callable[[str, bytes], Awaitable[bytes]]) -> None: ...
 
@@ -69,7 +69,7 @@ _decode_tenants: Final = msgspec.msgpack.Decoder(list[str]).decode
 
 
 class VaultRows:
-    """Methods that are no coroutines are quick: they ask nobody. vault_keeper.py opens what is sealed."""
+    """Reads and caches vault rows, which `VaultManager` decrypts. The synchronous methods make no remote calls."""
 
     def __init__(
         self, calls: RpcRegistrar, leader_client: LeaderClient, coordinator: Coordinator | None
@@ -90,7 +90,7 @@ class VaultRows:
     # ---- rows -------------------------------------------------------------------------------------------------
 
     def _known(self, tenant: str) -> tuple[int, Rows]:
-        """(up to which entry of the log, what is kept for the tenant), as well as it is known here."""
+        """Return (log index, rows) for a tenant, from the replica or the cache, whichever is newer."""
         fetched = self._fetched.get(tenant, _NOTHING)
         if self._coordinator is not None:
             replica = self._coordinator.replica
@@ -99,12 +99,15 @@ class VaultRows:
         return fetched
 
     def rows_of(self, tenant: str) -> Rows:
-        """As well as they are known here; to be read only."""
+        """Return the tenant's latest known rows. Do not modify the result."""
         return self._known(tenant)[1]
 
     def changed_at(self, index: int) -> None:
-        """There was a change up to this entry of the log. 0: a new leader knows of none. It may have begun with a
-        snapshot from after the last rule was taken away: what is kept here is fetched once more."""
+        """Record that the vault changed at or before this log index.
+
+        0 means that a new leader knows of no change. It may have started from a snapshot that was taken after the last
+        policy was deleted, so any data held here is fetched again.
+        """
         if not index:
             indexes = [
                 at for tenant, (at, rows) in self._fetched.items() if rows or self._fetched_rules[tenant]
@@ -116,13 +119,13 @@ class VaultRows:
         self._changed_at = max(self._changed_at, index)
 
     def is_behind(self, tenant: str) -> bool:
-        """May there be a change that is not known here?"""
+        """Return whether the tenant may have a change that this node has not seen."""
         return self._changed_at > 0 and self._known(tenant)[0] < self._changed_at
 
     async def catch_up(self, tenant: str) -> None:
-        """Ask the leader. Raises Unavailable."""
+        """Fetch the tenant's rows from the leader. Raises `Unavailable`."""
         await self._fetch(tenant)
-        if tenant != CLUSTER and CLUSTER in self._fetched:  # what has changed may be that
+        if tenant != CLUSTER and CLUSTER in self._fetched:  # the change may be in the cluster's own rows
             await self._fetch(CLUSTER)
 
     async def _fetch(self, tenant: str) -> None:
@@ -138,14 +141,16 @@ class VaultRows:
             self._fetched_rules[tenant] = response.rules
 
     def holds_nothing(self) -> bool:
-        """Is it certain at a glance that no tenant has rules or links? Asked for each task of a Python step."""
+        """Return whether a quick check proves that no tenant has policies or linked secrets. Called per
+        Python task.
+        """
         if self._fetched or self._coordinator is None:
             return not self._fetched
         state = self._coordinator.replica.state
         return not state.rights.texts and not state.vault.rows
 
     def rule_texts(self, tenant: str) -> tuple[str, ...]:
-        """The access rules of all tenants, then its own: they reach a node as its secrets do."""
+        """Return the cluster-wide access policies, followed by the tenant's own."""
         if self._coordinator is not None:
             replica = self._coordinator.replica
             if replica.applied_index >= self._fetched.get(tenant, _NOTHING)[0]:
@@ -153,7 +158,7 @@ class VaultRows:
         return self._fetched_rules.get(tenant, ())
 
     def links(self, tenant: str) -> Mapping[str, str]:
-        """Name of a secret that lives outside -> its place. Asked for each task of a Python step."""
+        """Map the name of each external secret to its location. Called per Python task."""
         rows = self._known(tenant)[1]
         if not rows:
             return {}
@@ -163,7 +168,7 @@ class VaultRows:
         return known[1]
 
     def _revision(self, tenant: str) -> tuple[int, int]:
-        """Another one whenever `_known` may give other rows."""
+        """Return a value that changes whenever `_known` may return different rows."""
         replica = self._coordinator.replica if self._coordinator is not None else None
         fetched = self._fetched.get(tenant, _NOTHING)[0]
         if replica is not None and replica.applied_index >= fetched:
@@ -173,14 +178,14 @@ class VaultRows:
     # ---- the leader -------------------------------------------------------------------------------------------
 
     async def _call_leader(self, method: str, payload: bytes) -> bytes:
-        """Whoever leads, until one answers. Raises what it raises, Unavailable."""
+        """Call the leader, with retries. Raises the leader's error or `Unavailable`."""
         try:
             return await self._leader_client.call(method, payload, patience_s=_PATIENCE_S, repeatable=True)
         except (NotLeader, OutcomeUnknown) as error:
             raise Unavailable(error.message) from None
 
     async def _tenants(self) -> list[str]:
-        """Those that have rows."""
+        """Return the tenants that have vault rows."""
         return _decode_tenants(await self._call_leader(TENANTS, b""))
 
     async def _delete(self, tenant: str, name: str) -> None:
@@ -194,7 +199,7 @@ class VaultRows:
             await self.catch_up(call.tenant)
             row = self._known(call.tenant)[1].get((call.kind, call.name))
             if row is None or row.value != call.value:
-                raise  # else it was a repetition of what had taken effect
+                raise  # an equal value means that an earlier attempt succeeded
         else:
             await self.catch_up(call.tenant)
 
@@ -203,7 +208,7 @@ class VaultRows:
         return await self.rows_here(payload)
 
     async def rows_here(self, payload: bytes) -> bytes:
-        """As this replica has them; for a node of a region that is cut off, which has none."""
+        """Return a tenant's rows from this replica. Nodes without one use this while their region is cut off."""
         assert self._coordinator is not None, "served by nodes with a replica"
         replica = self._coordinator.replica
         tenant = payload.decode()

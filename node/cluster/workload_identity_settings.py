@@ -1,4 +1,6 @@
-"""Under which address steps have their names, and how long names and keys last (node/features/step_names)."""
+"""Settings for workload identity: the issuer URL, and the lifetimes of tokens and keys
+(node/features/access/workload_identity).
+"""
 
 from __future__ import annotations
 
@@ -8,12 +10,12 @@ from urllib.parse import urlsplit
 
 LIFE_S_MAX: Final = 300.0
 _LIFE_S_MIN: Final = 2.0  # tokens count in whole seconds
-_ISSUER_CHARS_MAX: Final = 255  # as AWS has it
+_ISSUER_CHARS_MAX: Final = 255  # the limit of AWS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NameSettings:
-    """Give all voters the same; others make no use of them. Raises ValueError."""
+    """Workload identity settings. Only voters use them, and all voters need the same values. Raises `ValueError`."""
 
     issuer: str = ""
     """The `iss` claim of workload identity tokens. Defaults to the API URL of the leader when tokens were first

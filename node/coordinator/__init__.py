@@ -1,16 +1,18 @@
 """The coordinator: the replicated state machine of all executions, and the leader's scheduler around it.
 
-    state/   what is replicated, and the stores that keep it
-    run/     what an execution may do next; `run/apply.py` is the only way to change the state
-    leader/  what only a leader does: propose, schedule, hand out, take over
-    replay/  any moment of an execution, computed again from its recording
+Start with coordinator.py, the engine of one node, which implements the interface in engine.py.
 
-`state/` and `run/` are the **pure core**: no clock, no randomness, no I/O (but for `state/store/`). Equal state and
-equal command give equal state and equal effects on every replica.
+- node/coordinator/state/: the replicated state and its stores
+- node/coordinator/run/: the transitions of an execution. Its `apply` is the only way to change the state.
+- node/coordinator/leader/: proposals, scheduling, dispatch and takeover
+- node/coordinator/replay/: recomputes an execution's state at any event from its recording
+- audit_log/ and prediction/: audit log access, and duration estimates
+- replica.py: the Raft state machine on every replica
+- definition_cache.py, compiler.py, payload_validation.py: turn a payload into a compiled definition, or its problems
+- inprocess.py: runs the core alone in one process, for `run --local`
 
-Here: `coordinator.py`, the engine on one node, with the face of `engine.py`; `replica.py`, raft's state machine on
-every replica; `definitions.py`, `compiler.py` and `checking.py` (raw payload -> compiled definition, or its problems).
-`inprocess.py` is the core alone, driven by the clock of one process: `run --local`.
+The first two packages are the **pure core**. Apart from the stores, they use no clock, randomness or I/O, so the same
+state and command give the same state and effects on every replica.
 
-Not here: HTTP (`node/api/`), runner processes (`node/worker/`), the log (`raft/`), the language (`workflow/`).
+HTTP is in `node/api/`, runner processes in `node/worker/`, the log in `raft/`, and the language in `node/language/`.
 """

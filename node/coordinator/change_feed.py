@@ -1,7 +1,7 @@
-"""What the last entries of the log have changed: a ring in the memory of each replica, of which nothing is stored.
+"""An in-memory ring buffer, on each replica, of the objects that recent log entries have changed.
 
-It has ids, no states: whoever is told of a change reads the thing as it is then. Every replica applies the same log, so
-an index means the same in all of them. Act when full: drop the oldest; `since` says what is left.
+It holds only ids, so a consumer reads the current state of a changed object. All replicas apply the same log, so an
+index means the same on each. When the buffer is full, the oldest entries are dropped and `since` advances.
 """
 
 from __future__ import annotations
@@ -17,12 +17,15 @@ from msgspec import Struct
 from node.coordinator.state.effects import Effects
 
 feed_bytes_max: Final = 16 * 1024 * 1024
-"""Some 50 bytes for each change of an execution."""
-_BATCH_OVERHEAD_BYTES: Final = 56  # of each batch: its index, its place in a list, the head of a `bytes`
+"""The size limit of the buffer. Each change of an execution takes about 50 bytes."""
+_BATCH_OVERHEAD_BYTES: Final = 56  # The index, the list slot and the `bytes` header.
 
 
 class BatchChanges(Struct, array_like=True, gc=False):
-    """By one batch. Executions and letters are (id, tenant, workflow); workflows are by `tenants.key_of`."""
+    """The objects that one batch has changed.
+
+    Executions and dead letters are given as (id, tenant, workflow), and workflows by their `tenants.key_of`.
+    """
 
     executions: list[tuple[str, str, str]]
     dead_letters: list[tuple[int, str, str]] = msgspec.field(name="letters")
@@ -30,13 +33,13 @@ class BatchChanges(Struct, array_like=True, gc=False):
 
 
 class FeedPiece(Struct, frozen=True, array_like=True):
-    """The encoded `Touched` of all entries behind an index and up to `up_to`, each with its own."""
+    """A range of the feed that ends at entry `up_to`: encoded `BatchChanges`, each with its log index."""
 
     up_to: int
     batches: list[tuple[int, bytes]]
 
     def touched(self) -> Iterator[tuple[int, BatchChanges]]:
-        """Oldest first."""
+        """Yield each batch's log index and decoded changes, oldest first."""
         return ((index, _decode(batch)) for index, batch in self.batches)
 
 
@@ -45,7 +48,7 @@ _decode: Final = msgspec.msgpack.Decoder(BatchChanges).decode
 
 
 class ChangeFeed:
-    """Owner of the ring. It has every change behind the entry `since`."""
+    """The ring buffer. It holds every change after the log entry `since`."""
 
     def __init__(self, since: int, bytes_max: int = feed_bytes_max) -> None:
         self.since = since
@@ -55,7 +58,7 @@ class ChangeFeed:
         self._batches: list[bytes] = []
 
     def record(self, index: int, fx: Effects) -> None:
-        """A batch of this entry was applied."""
+        """Record the changes of a batch that was applied as part of entry `index`."""
         if not (fx.touched or fx.letters or fx.workflows or fx.rewritten):
             return
         executions = {(x.id, x.tenant, x.workflow_id): None for x in fx.touched}
@@ -72,7 +75,7 @@ class ChangeFeed:
             self._drop_oldest()
 
     def _drop_oldest(self) -> None:
-        """A sixty-fourth at once: the rest has to move."""
+        """Drop 1/64 of the buffer at once, because each removal moves the remaining items."""
         count = 0
         while self.bytes > self._bytes_max - self._bytes_max // 64:
             self.bytes -= len(self._batches[count]) + _BATCH_OVERHEAD_BYTES
@@ -81,7 +84,7 @@ class ChangeFeed:
         del self._indexes[:count], self._batches[:count]
 
     def piece(self, after: int, up_to: int, bytes_max: int) -> FeedPiece | None:
-        """Whole entries, until they have `bytes_max`. None: the ring does not reach back so far."""
+        """Return whole entries until `bytes_max` is reached, or None if the buffer does not reach back to `after`."""
         if after < self.since:
             return None
         batches: list[tuple[int, bytes]] = []

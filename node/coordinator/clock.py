@@ -1,10 +1,10 @@
-"""Cluster time: what the leader's clock said, plus the monotonic time since. Applied times never go back.
+"""Cluster time: the time that the leader last reported, plus the monotonic time since. Applied times never go back.
 
-Seconds since the Unix epoch, near to wall time but not equal to it: steps of the wall clock do not reach timers.
+It is measured in Unix seconds and stays close to wall time, but jumps of the wall clock do not affect timers.
 
-A leader's time arrives late, on a busy machine by seconds. If a new leader went on from there, cluster time would fall
-behind wall time, and the next restart, after which wall time decides, would bring every timer so much too early. So the
-word that was the least late counts, of the last while only: two machines' clocks do not run equally fast.
+The leader's time arrives with a delay, which can be seconds on a busy machine. If a new leader continued from a delayed
+sample, cluster time would fall behind wall time. The next restart, which uses wall time, would then fire every timer
+too early. A replica therefore uses the least delayed sample. Only recent samples count, because clocks drift.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ from node import clocks
 log = logging.getLogger(__name__)
 
 _SAMPLE_WINDOW_S: Final = 60.0
-"""A word counts for as long at least, and for twice as long at most: clocks drift by some milliseconds meanwhile."""
+"""A sample stays valid for one to two of these periods, in which clocks drift by a few milliseconds."""
 _DRIFT_S: Final = 0.05
-"""More than they do."""
+"""An upper bound of that drift."""
 
 
 class Clock(Protocol):
-    """Where time comes from."""
+    """A source of monotonic and wall-clock time."""
 
     def monotonic(self) -> float:
-        """Seconds that have passed, those included in which the machine slept; for intervals in this process."""
+        """Return elapsed seconds, including time in suspend. Use this for intervals within this process."""
         ...
 
     def wall(self) -> float:
-        """Unix seconds; for calendars and people."""
+        """Return Unix seconds. Use this for dates and for display."""
         ...
 
 
@@ -43,24 +43,24 @@ class SystemClock:
 
 
 class ClusterClock:
-    """This replica's idea of cluster time. Until it `is_known`, the wall clock or the log stands in for it."""
+    """This replica's estimate of cluster time. Until `is_known` is set, it is based on the wall clock or the log."""
 
     def __init__(self, clock: Clock, *, jump_report_s: float = 60.0) -> None:
         self._clock = clock
-        self._monotonic = clock.monotonic  # asked for several times for each execution
-        self.is_known = False  # a leader has told it, or this replica has led
-        self._offset = clock.wall() - clock.monotonic()  # of the monotonic clock
-        self._best_offset = -math.inf  # the most that a leader was ahead of it, since `_lately`
+        self._monotonic = clock.monotonic  # Bound once, since each execution calls it several times.
+        self.is_known = False  # Set once a leader has sent its time, or this replica has led.
+        self._offset = clock.wall() - clock.monotonic()  # Cluster time minus monotonic time.
+        self._best_offset = -math.inf  # The largest offset seen in the current window.
         self._previous_best_offset = -math.inf
         self._window_started_at = -math.inf
         self._jump_report_s = jump_report_s
 
     def now(self) -> float:
-        """Cluster time."""
+        """Return the current cluster time."""
         return self._offset + self._monotonic()
 
     def start(self, last_applied: float) -> None:
-        """After a restart: nobody measured the time it took, so wall time decides, but never backwards."""
+        """Set the clock after a restart. The downtime is unknown, so use wall time, but never go backwards."""
         wall = self._clock.wall()
         if last_applied and wall < last_applied:
             log.warning(
@@ -76,10 +76,10 @@ class ClusterClock:
         self.is_known = True
 
     def observe(self, leader_time: float, late_s_max: float = math.inf) -> None:
-        """Follow the leader's time, as a message tells it. An entry of the log may be of any age: `not_before`.
+        """Adjust the clock to the leader's time in a message. Use `not_before` for log entries, which may be old.
 
-        `late_s_max`: of an answer, the time since the question. Words that were further ahead are of a leader whose
-        time this one has not gone on with, and count no more.
+        For a response, `late_s_max` is the time since the request. Earlier samples that are ahead by more than that
+        came from a previous leader whose time was not continued, and are discarded.
         """
         self.is_known = True
         now = self._monotonic()
@@ -94,7 +94,7 @@ class ClusterClock:
         self._offset = max(self._best_offset, self._previous_best_offset)
 
     def not_before(self, applied: float) -> None:
-        """Move on if this replica lags behind what has been applied."""
+        """Advance the clock if it is earlier than the time of an applied entry."""
         offset = applied - self._monotonic()
         if offset > self._offset:
             self._offset = self._best_offset = offset

@@ -1,4 +1,6 @@
-"""The language's loader and compiler, as the coordinator wants them: bytes in, `Compiled` or a clear refusal out."""
+"""Adapts the workflow language's loader and compiler, to turn a payload into a `CompiledDefinition` or a
+client error.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +47,7 @@ HAS_ANALYTICS_STEP: Final = "it has a step of the type `analytics`"
 def language_compiler(
     registry: Mapping[str, StepType] | None = None, settings: Settings | None = None
 ) -> CompileFunction:
-    """The compiler of the language with these step types (None: the built-in ones) and settings."""
+    """Return a compile function for these settings and step types, by default the built-in ones."""
 
     def whole(raw: bytes, packages: Packages) -> Plan:
         return compile_plan(loader.load(raw, registry=registry, for_others=True, packages=packages), settings)
@@ -57,7 +59,7 @@ def language_compiler(
         except LoadError as error:
             raise _to_client_error(error) from error
         control = plan.control()
-        Program(control)  # a plan that contradicts itself must not get into the log
+        Program(control)  # Raises for an inconsistent plan, which must not reach the log.
         bind = _binder(definition) if definition.inputs else None
         return CompiledDefinition(
             plan.hash,
@@ -83,7 +85,7 @@ def language_compiler(
 
 
 def feature_requirements_of(definition: Definition, control: ControlPlan) -> tuple[FeatureRequirement, ...]:
-    """What keeps a cluster with members of earlier releases from taking it."""
+    """Return the definition's features that require a minimum cluster feature level."""
     places = {step.id: f"nodes[{step.index}]" for step in definition.steps}
     needs = [
         FeatureRequirement(

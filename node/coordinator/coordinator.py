@@ -1,8 +1,7 @@
-"""The engine on one node: the `Engine` face over a replica and its leader's shell.
+"""The engine of one node: implements `Engine` on top of a replica and its `Leader`.
 
-Requests are checked here, become commands, and are answered in the apply that carries them. What the coordinator offers
-is in functions by idea in `leader/`: `starts.py`, `reads.py`, `registry.py` (workflows), `roster.py` (members),
-`history.py`. Here is its life, and what all of them need.
+Requests are validated and become commands, and their responses are produced when those are applied. This module has the
+lifecycle and the shared helpers. Most methods are functions in `leader/`, which are bound at the end of the class.
 """
 
 from __future__ import annotations
@@ -74,27 +73,27 @@ from raft.errors import RaftError
 
 log = logging.getLogger(__name__)
 
-_SWEEP_SLICE: Final = 2000  # executions checked in one turn of the loop: about 3 ms
-_PAYLOAD_SCAN_SLICE: Final = 20_000  # of those that nothing refers to, at once: about 3 ms
+_SWEEP_SLICE: Final = 2000  # Executions checked per event loop iteration, in about 3 ms.
+_PAYLOAD_SCAN_SLICE: Final = 20_000  # Unreferenced payloads checked at once, in about 3 ms.
 
 
 class RaftLog(ProposalLog, Protocol):
-    """What the coordinator needs of raft.Raft."""
+    """The part of `raft.Raft` that the coordinator uses."""
 
     async def read_barrier(self) -> int:
-        """Everything acknowledged before the call is applied here."""
+        """Wait until this node has applied everything that was acknowledged before the call."""
         ...
 
     async def scrub(self, make_durable: Callable[[], Awaitable[None]], *, wait_s: float) -> None:
-        """Drop every entry that is applied, and every snapshot from before."""
+        """Drop all applied entries and all earlier snapshots."""
         ...
 
 
 class Coordinator:
-    """Owner of a node's engine. Implements `node.coordinator.engine.Engine`; raft drives `replica`.
+    """Owns a node's engine, and implements `node.coordinator.engine.Engine`. Raft drives its `replica`.
 
-    Life: make it, give `replica` and `on_raft_event` to Raft.open, `attach_log(raft)`, run `serve()` in a task of the
-    owner, attach workers; at the end stop the API, cancel `serve()`, close raft, then `close()`.
+    To start it, pass `replica` and `on_raft_event` to `Raft.open`, call `attach_log(raft)`, run `serve()` in a task,
+    and attach the workers. To stop it, stop the API, cancel `serve()`, close Raft, and then call `close()`.
     """
 
     def __init__(
@@ -108,7 +107,7 @@ class Coordinator:
         rng: random.Random | None = None,
         run_blocking: RunBlocking | None = None,
     ) -> None:
-        """Opens the stores and loads the state. Raises sqlite3.Error, StoreDamaged. Needs a running loop."""
+        """Open the stores and load the state. Needs a running event loop. Raises sqlite3.Error or StoreDamaged."""
         self.settings = settings or Settings()
         self.clock = clock or SystemClock()
         self.cluster_clock = ClusterClock(self.clock)
@@ -121,27 +120,27 @@ class Coordinator:
         self._copier: HistoryCopier | None = None
         self.fetch_record: FetchRecord | None = None
         self.fetch_changes: Callable[[int, int], Awaitable[FeedPiece | None]] | None = None
-        """As `Feed.piece`, of another voter whose feed reaches back further."""
+        """Calls `ChangeFeed.piece` on another voter whose feed reaches further back."""
         self._membership_seen = self.replica.state.membership.revision
         self.on_members: Callable[[], None] = _ignore_change
-        """`members()` or `removed_members()` have changed here; called on the loop, soon after."""
+        """Called on the event loop soon after `members()` or `removed_members()` have changed."""
         self._payloads_seen = self.replica.state.payloads.revision
         self._payload_cursor = 0
         self._packages_seen = 0
         self.on_packages: Callable[[], None] = _ignore_change
-        """A command has changed their table; called at once."""
+        """Called immediately when a command has changed the package table."""
         self.on_payloads: Callable[[bool], None] = _ignore_payload_change
-        """The table of payloads has changed, with True: is another one; called on the loop, soon after."""
+        """Called on the event loop soon after the payload table has changed, with True if it was replaced."""
         self.payloads_complete: Callable[[], bool] = _nothing_missing
-        """Has this node the chunks of every payload that is stored?"""
+        """Returns whether this node has the chunks of every stored payload."""
         self.payloads_awaited_s: Callable[[], float] = float
-        """With several regions: for how long it has known of one that it lacks all the same."""
+        """Returns how long this node has known of a payload that it still lacks, in a multi-region cluster."""
         self.segments_complete: Callable[[], bool] = _nothing_missing
-        """And the segments of the audit log that no archive has, as far as it keeps them?"""
+        """Returns whether this node has all unarchived audit log segments that it is meant to retain."""
         self.on_traced_end: Callable[[Execution], None] | None = None
-        """An execution that is traced has ended, and this node leads."""
+        """Called on the leader when a traced execution ends."""
         self.signer: Callable[[], ChainSigner] | None = None
-        """With whose key exports of the audit log and of histories are signed."""
+        """Returns the signer for exports of the audit log and of histories."""
         self.audit_log = AuditLog(self, directory)
         self._rng = rng or random.SystemRandom()
         self._leader = Leader(self.replica, self.clock, self.cluster_clock, self.settings, self._rng)
@@ -157,7 +156,7 @@ class Coordinator:
         self._child_continuation = ChildContinuation(self)
         self._leader.on_leadership_change.append(self._child_continuation.on_leadership_change)
         self.replays = RecordingJobPool(self)
-        """What is computed from recordings."""
+        """Runs the computations that are based on recordings."""
         self.authorizer = Authorizer(lambda: self.replica.state, self.clock, self.cluster_clock)
         self._leader.eta.has_rules = self.authorizer.has_rules_or_grants
         self.deferred_starts = DeferredStarts(
@@ -170,16 +169,16 @@ class Coordinator:
         self._leader.proposer.on_caller = self.deferred_starts.remember
         self._leader.reports.child_error = self.deferred_starts.step_error
         self.signals = SignalHandler(self)
-        """Signals and decisions."""
+        """Handles signals and approval decisions."""
         self._log: RaftLog | None = None
         self.may_lead = True
-        """False on a witness: elected, it proposes, hands out and decides nothing."""
+        """False on a witness, which proposes, dispatches and decides nothing even if it is elected."""
         self._leader_ready = False
         self._leading = asyncio.Event()
         self._closing = False
         self._scrubbing = asyncio.Lock()
         self.scrub_callbacks: builtins.list[Callable[[], Awaitable[None]]] = []
-        """What `scrub` calls for files of features, once the stores are up to date."""
+        """Callbacks that scrub the files of features. `scrub` runs them once the stores are up to date."""
         self._watchers: dict[str, list[tuple[PendingCall, int]]] = {}
         self._followers: dict[str, list[asyncio.Event]] = {}
         self._waiting_clients = 0
@@ -192,21 +191,21 @@ class Coordinator:
             "cancelled": 0,
         }
         self._without_next_step = 0
-        self._found_without_next_step = 0  # in the round of looks under way
-        self._suspects: set[AttemptKey] = set()  # attempts that nobody had at the last look
+        self._found_without_next_step = 0  # The count of the current sweep.
+        self._suspects: set[AttemptKey] = set()  # Attempts that this sweep has found orphaned.
         self._suspects_before: set[AttemptKey] = set()
         self._rescued = 0
 
-    # ---- life -------------------------------------------------------------------------------------------------
+    # ---- Lifecycle -----------------------------------------------------------------------------------------
 
     def attach_log(self, journal: RaftLog) -> None:
-        """The log that drives the replica."""
+        """Attach the log that drives the replica."""
         self._log = journal
         if self._leader_ready:
             self._start_leading()
 
     def on_raft_event(self, event: object) -> None:
-        """Listener of raft: leadership comes and goes."""
+        """Start or stop leading in response to a Raft event."""
         if isinstance(event, LeaderReady):
             self._leader_ready = True
             if self._log is not None:
@@ -230,11 +229,11 @@ class Coordinator:
             self._leader.follow()
 
     async def wait_leading(self) -> None:
-        """Until this node coordinates."""
+        """Wait until this node leads."""
         await self._leading.wait()
 
     async def serve(self) -> None:
-        """Background work: flushing, forgetting, self-checks. Runs until cancelled; an error in it ends the node."""
+        """Run flushes, cleanup and self-checks until cancelled. An error here stops the node."""
         async with asyncio.TaskGroup() as background:
             background.create_task(self.replica.run_flushes(), name="coordinator.flushes")
             background.create_task(self._sweep(), name="coordinator.sweep")
@@ -242,8 +241,9 @@ class Coordinator:
                 background.create_task(self._copier.run(), name="coordinator.history_copy")
 
     async def _sweep(self) -> None:
-        """Each second a slice of the live executions is looked at; each minute, or when many came, idle definitions
-        go."""
+        """Check a slice of the live executions every second, and drop idle definitions every minute or when many are
+        new.
+        """
         ids: builtins.list[str] = []
         for second in range(1 << 62):
             await until_beat(RECHECK_S)
@@ -259,8 +259,10 @@ class Coordinator:
             self._check_executions([ids.pop() for _ in range(min(len(ids), _SWEEP_SLICE))])
 
     def _check_executions(self, ids: builtins.list[str]) -> None:
-        """Every execution has a next step, in the state and in what the leader does about it: an attempt
-        that nobody has at two looks in a row is taken up again, and counted as the bug that it is."""
+        """Check that each execution has a next step, both in the state and on the leader.
+
+        An attempt that is orphaned in two consecutive sweeps indicates a bug. It is counted and recovered.
+        """
         in_transit = self._leader.attempts_in_transit()
         for id in ids:
             x = self.replica.state.executions.get(id)
@@ -293,7 +295,9 @@ class Coordinator:
         await self.replica.flush()
 
     async def close(self) -> None:
-        """After raft is closed and `serve()` has ended. What no flush has written is in the log."""
+        """Release all resources. Call this after closing Raft and ending `serve()`. Unflushed changes are
+        in the log.
+        """
         self._closing = True
         self._leader.follow()
         error = Unavailable("the node is stopping")
@@ -310,16 +314,16 @@ class Coordinator:
 
     @property
     def leader(self) -> Leader:
-        """For workers: attach, detach, outcomes, set_capacity."""
+        """This replica's leader runtime, to which workers attach and report."""
         return self._leader
 
     @property
     def is_leading(self) -> bool:
-        """Does this node coordinate?"""
+        """Whether this node is the active leader."""
         return self._leader.is_leading
 
     async def fetch_plan(self, plan: bytes) -> bytes:
-        """The canonical definition of a plan, for runners. Raises NotFound."""
+        """Return a plan's canonical definition, for runners. Raises NotFound."""
         definition = self.replica.state.definitions.get(plan)
         if definition is not None:
             return definition.payload
@@ -328,10 +332,10 @@ class Coordinator:
             raise NotFound(f"no definition has the hash {plan.hex()}")
         return payload
 
-    # ---- payloads ---------------------------------------------------------------------------------------------
+    # ---- Payloads ------------------------------------------------------------------------------------------
 
     async def pin_payload(self, manifest: PayloadManifest, keep_s: float) -> PayloadView:
-        """Chunks of it may be stored on voters from here on. Raises TooLarge, StorageFull, NotLeader and others."""
+        """Pin a payload, so that voters may store its chunks. Raises TooLarge, StorageFull, NotLeader and others."""
         chunks = b"".join(manifest.chunks)
         pinned: PayloadView = await self.propose(
             c.PinPayload(manifest.size, manifest.head, chunks, keep_s, manifest.tenant), size=len(chunks)
@@ -339,12 +343,12 @@ class Coordinator:
         return pinned
 
     async def payload_stored(self, name: bytes, keep_s: float) -> PayloadView:
-        """The caller knows that a majority of the voters has it. Raises NotFound when its pin has ended."""
+        """Record that a majority of the voters has the payload. Raises NotFound if its pin has expired."""
         stored: PayloadView = await self.propose(c.PayloadStored(name, keep_s))
         return stored
 
     def drop_expired_payloads(self) -> None:
-        """Propose to delete what nothing needs any more."""
+        """Propose to delete expired payloads that nothing refers to."""
         if not self._leader.is_leading:
             return
         table = self.replica.state.payloads
@@ -357,15 +361,15 @@ class Coordinator:
 
     @property
     def state(self) -> State:
-        """What is replicated, as it is here: to be read only, and anew after each wait."""
+        """This replica's state. Do not modify it, and read this property again after each `await`."""
         return self.replica.state
 
     @property
     def payloads(self) -> PayloadTable:
-        """The table of this replica: to be read only, and anew after each wait."""
+        """This replica's payload table. Do not modify it, and read this property again after each `await`."""
         return self.replica.state.payloads
 
-    # ---- applied ----------------------------------------------------------------------------------------------
+    # ---- Applied batches -----------------------------------------------------------------------------------
 
     def _on_applied(self, batch: c.Batch[Any], fx: Effects) -> None:
         self._leader.on_applied(batch, fx)
@@ -386,7 +390,7 @@ class Coordinator:
                     wake.set()
         watchers = self._watchers
         counts = self._counts
-        leading = self._leader.is_leading  # a replay counts nothing twice
+        leading = self._leader.is_leading  # So that replaying the log counts nothing twice.
         for finished in fx.finished:
             x = finished.execution
             if leading:
@@ -405,11 +409,11 @@ class Coordinator:
         self.on_members()
 
     def _on_restored(self) -> None:
-        """*(thread)* See Replica.on_restored."""
+        """Handle `Replica.on_restored`. This is called from another thread."""
         self._loop.call_soon_threadsafe(self._after_restore)
 
     def _after_restore(self) -> None:
-        """A snapshot has replaced the state: whoever holds a piece of the old one looks again."""
+        """Wake everything that refers to the old state, after a snapshot has replaced it."""
         if self._closing:
             return
         self._restores += 1
@@ -418,7 +422,8 @@ class Coordinator:
             self._copier.wake()
         for watchers in builtins.list(self._watchers.values()):
             for call, slot in watchers:
-                call.on_execution_ended(slot)  # answered as it was; what came since is not told here
+                # The response shows the execution as it was before the snapshot.
+                call.on_execution_ended(slot)
         self._watchers.clear()
         for followers in self._followers.values():
             for wake in followers:
@@ -439,7 +444,7 @@ class Coordinator:
                     del self._watchers[accepted.id]
 
     async def _wait(self, call: PendingCall, wait_s: float) -> None:
-        """Until the call is answered; with `wait_s`, until its executions have ended or the time is over."""
+        """Wait for the call's results and, for up to `wait_s`, for its executions to end."""
         if call.remaining == 0:
             return
         if wait_s <= 0:
@@ -462,14 +467,14 @@ class Coordinator:
         finally:
             handle.cancel()
             self._waiting_clients -= 1
-            if call.remaining:  # the client has gone
+            if call.remaining:  # The client has disconnected.
                 self._unwatch(call)
                 call.stop_waiting()
 
-    # ---- starting ---------------------------------------------------------------------------------------------
+    # ---- Starts --------------------------------------------------------------------------------------------
 
     def _start_refusal(self, tenant: str) -> ThaiyyalError | None:
-        """Why no start can be taken now."""
+        """Return the error that currently rejects a start of this tenant, if any."""
         leader = self._leader
         if not leader.is_leading:
             if self._closing:
@@ -481,10 +486,10 @@ class Coordinator:
             )
         return leader.admission.start_refusal(self.replica.state, tenant, self.stores.unwritten)
 
-    # ---- reading ----------------------------------------------------------------------------------------------
+    # ---- Reads ---------------------------------------------------------------------------------------------
 
     async def read_barrier(self, *, stale: bool = False) -> None:
-        """Reads from here on see everything that was acknowledged before. Raises NotLeader, Unavailable."""
+        """Wait until reads reflect all acknowledged writes, unless `stale` is set. Raises NotLeader or Unavailable."""
         if stale:
             return
         if self._log is None or self._closing:
@@ -502,40 +507,47 @@ class Coordinator:
 
     @property
     def storage_problem(self) -> str | None:
-        """Why the stores of this node cannot be written now (a full disk); None when they can."""
+        """The reason why this node's stores cannot be written, such as a full disk, or None."""
         return self.stores.problem
 
     @property
     def has_keys(self) -> bool:
-        """May there be keys of marked data on this node's disk?"""
+        """Whether this node's disk may hold keys of classified data."""
         return self.replica.state.vault.has_class_keys
 
     def set_relief(self, relief_s: Callable[[], float | None]) -> None:
-        """Who knows in how many seconds a voter with room leads, should this disk be full; None: not soon."""
+        """Set the function that tells how soon another voter takes over if this disk is full. See
+        `Proposer.relief_s`.
+        """
         self._leader.proposer.relief_s = relief_s
 
     def set_wall(self, wall: Callable[[], float]) -> None:
-        """Who knows what the voters' clocks show together, in Unix seconds; -inf: not yet. Without: the own clock."""
+        """Use the voters' combined clock instead of the local one. It returns Unix seconds, or -inf while unknown."""
         self._leader.timers.wall = wall
 
     def consensus_wall_time(self) -> float:
-        """What dates go by on the leader, in Unix seconds: no single clock, so a wrong one makes nothing early. It may
-        jump, also back. For a second or so after a change of leader it is the own clock; no date comes meanwhile."""
+        """Return the wall time by which the leader evaluates dates, in Unix seconds.
+
+        It combines the voters' clocks, so one wrong clock cannot make anything fire early. It may jump in either
+        direction. For about a second after a leader change, this returns the local clock, and no date timer fires.
+        """
         wall = self._leader.timers.wall()
         return wall if wall > 0.0 else self.clock.wall()
 
-    # ---- history of other nodes -------------------------------------------------------------------------------
+    # ---- History of other nodes ----------------------------------------------------------------------------
 
     @property
     def history_complete(self) -> bool:
-        """history.db has every execution that ended, and the audit log, as far as retention keeps them. Durable: True
-        stays True until a snapshot is installed."""
+        """Whether history.db has all ended executions and audit records that are within retention.
+
+        This is durable. Once true, it stays true until a snapshot is installed.
+        """
         return self.stores.is_complete
 
-    # ---- changing ---------------------------------------------------------------------------------------------
+    # ---- Commands ------------------------------------------------------------------------------------------
 
     def check_level(self, required: int) -> None:
-        """Raises Conflict, Unavailable while the cluster has not this feature level, as far as this node knows."""
+        """Raise Conflict or Unavailable if, as far as this node knows, the cluster is below this feature level."""
         if required > self.cluster_level():
             raise level_not_reached_error(required, self.replica.state.membership.members.values())
 
@@ -547,8 +559,10 @@ class Coordinator:
         first: c.Command | None = None,
         caller: Caller | None = None,
     ) -> Any:
-        """Propose one command and return its answer; Refused and errors are raised. `caller`: for whom, if it is
-        somebody else than whoever the running task works for."""
+        """Propose one command and return its result. A rejection is raised as an error.
+
+        `caller` defaults to the caller of the current task.
+        """
         self.check_level(command.feature_level)
         call = PendingCall(1, self._loop, waits=False, watch=None)
         self._leader.proposer.submit(
@@ -561,12 +575,12 @@ class Coordinator:
         return answer
 
     def caller_names(self, claimed: str) -> tuple[str, str]:
-        """Who asks, and who else they claim to be, as a command may have it."""
+        """Return a command's (`by`, `claimed_by`): the caller's login, and the name that they claim."""
         by, claimed = resolve_actor(claimed)
         return by, claimed if self.cluster_level() >= 2 else ""
 
     async def cancel(self, execution_id: str, *, reason: str = "") -> ExecutionView:
-        """Durable when it returns. Raises NotFound, and Conflict for an execution that has ended."""
+        """Cancel an execution, durably on return. Raises NotFound, or Conflict if it has already ended."""
         self._live(execution_id)
         try:
             x = await self.propose(c.Cancel(execution_id, reason[:1000]), size=len(reason))
@@ -576,7 +590,7 @@ class Coordinator:
         return self._view(x)
 
     async def why(self, execution_id: str) -> ExecutionExplanation:
-        """As it is now. Raises NotFound."""
+        """Explain the execution's current status. Raises NotFound."""
         x = self._live(execution_id)
         if x is None:
             ended, plan = await self._ended(execution_id)
@@ -591,10 +605,12 @@ class Coordinator:
         return with_writes(why, await report_writes(self, x, self.state.definitions[x.plan].program))
 
     async def operate(self, execution_id: str, operation: Operation, *, key: str = "") -> ExecutionView:
-        """Durable when it returns; a repetition under the same key changes nothing. Raises NotFound, Conflict with what
-        would fit, Overloaded."""
+        """Apply an operation, durably on return. Repeating it with the same key has no effect.
+
+        Raises NotFound, Overloaded, or Conflict with a suggestion of what would work.
+        """
         if self._live(execution_id) is None:
-            await self._ended(execution_id)  # NotFound, if it is none of the caller's
+            await self._ended(execution_id)  # Raises NotFound unless the caller can see it.
         return await self._operations.execute(execution_id, operation, key)
 
     async def signal(
@@ -607,17 +623,17 @@ class Coordinator:
         at: StepLocation | None = None,
         require_path: bool = False,
     ) -> ExecutionView:
-        """See Signalling.send."""
+        """Send a signal, subject to admission control. See `SignalHandler.send`."""
         self._live(execution_id)
         refusal = self._leader.admission.signal_refusal(self.replica.state)
         if refusal is not None and self._leader.is_leading:
             raise refusal
         return await self.signals.send(execution_id, name, payload, key, at, require_path=require_path)
 
-    # ---- figures ----------------------------------------------------------------------------------------------
+    # ---- Statistics ----------------------------------------------------------------------------------------
 
     def stats(self) -> dict[str, Any]:
-        """See Engine."""
+        """Return this node's counters and gauges. See `Engine`."""
         state = self.replica.state
         leader = self._leader
         scheduler = leader.scheduler
@@ -667,14 +683,14 @@ class Coordinator:
         }
 
     def count_without_next_step(self) -> int:
-        """The invariant, counted now over all live executions; for `doctor` and tests."""
+        """Count all live executions that have no next step, which should be none. Used by `doctor` and tests."""
         return executions_without_next_step(self.replica.state)
 
-    # starts.py
+    # Starts
     start = starting.start
     let_in = starting.admit_waiting_client
 
-    # reads.py
+    # Reads
     _view = reading.view
     _live = reading.live_execution
     view_of = reading.any_view
@@ -689,7 +705,7 @@ class Coordinator:
     live_or_ended = reading.live_or_ended
     events = reading.events
 
-    # registry.py
+    # Workflow registry
     register_workflow = registry.register_workflow
     get_workflow = registry.get_workflow
     list_workflows = registry.list_workflows
@@ -698,7 +714,7 @@ class Coordinator:
     _version = registry.version_for_start
     _compiled_version = registry.compiled_version
 
-    # roster.py
+    # Cluster administration
     create_token = cluster_admin.create_token
     list_tokens = cluster_admin.list_tokens
     revoke_token = cluster_admin.revoke_token
@@ -721,13 +737,13 @@ class Coordinator:
     put_encrypted = cluster_admin.put_encrypted
     delete_secret = cluster_admin.delete_secret
 
-    # scrubbing.py
+    # Disk scrubbing
     scrub = disk_scrub.scrub
 
-    # sparing.py
+    # Legal holds
     retention_exempt_among = retention_exemptions.retention_exempt_among
 
-    # history.py
+    # History transfer
     set_history_sources = history_serving.set_history_sources
     history_page = history_serving.history_page
     history_record = history_serving.history_record
@@ -737,13 +753,13 @@ class Coordinator:
 
 
 def _ignore_payload_change(replaced: bool) -> None:
-    """Nobody keeps chunks here."""
+    """Do nothing. This is the default on a node that stores no payload chunks."""
 
 
 def _nothing_missing() -> bool:
-    """Nobody keeps files here."""
+    """Return True. This is the default on a node that stores no such files."""
     return True
 
 
 def _ignore_change() -> None:
-    """Nobody wants to know of members yet."""
+    """Do nothing. This is the default until a listener is set."""

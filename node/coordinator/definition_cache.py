@@ -1,10 +1,10 @@
-"""Payload -> compiled definition, remembered by the hash of its raw bytes, or of its plan where that is known.
+"""Caches compiled definitions by the hash of the raw payload, or by the plan hash if that is known.
 
-A workflow that is sent inline again and again costs one hash and one lookup, a registered one the lookup. Compiling
-itself is handed in as a function (`compiler.py`), so that this file holds nothing but the cache and its bounds.
+A repeated inline workflow costs one hash and one lookup, and a registered one only the lookup. The compile function is
+passed in (see compiler.py).
 
-What is sent gets the newest packages; what is stored keeps those that it has, and gets none that came later. So the
-same bytes may be two plans, and have two keys in a cluster with packages.
+A submitted payload is resolved against the newest packages, while a stored one uses only those that it has pinned. The
+same bytes can thus give two plans, so they have two cache keys in a cluster with packages.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from node.values.input_binding import InputBinder
 
 @dataclass(frozen=True, slots=True)
 class FeatureRequirement:
-    """Something at `path` of a definition that members below this feature level do not load, or would get wrong."""
+    """A feature at `path` in a definition that members below feature level `level` would reject or misread."""
 
     level: int
     path: str
@@ -48,16 +48,16 @@ class CompiledDefinition:
     control: ControlPlan
     control_bytes: bytes
     workflow_id: str
-    bind: InputBinder | None = None  # None: inputs count as they are given
+    bind: InputBinder | None = None  # If None, inputs are used as given.
     needs: tuple[FeatureRequirement, ...] = ()
     state_uses: tuple[StateUse, ...] = ()
-    full_plan: Callable[[], Plan] | None = None  # compiles it again, with the data of its steps; it blocks
+    full_plan: Callable[[], Plan] | None = None  # Compiles it again, including step data. This blocks.
     written: DeclaredClassification = NO_CLASSIFICATION
-    node_labels: Mapping[str, str] = field(default_factory=dict)  # that all its steps require
-    python_steps: tuple[PythonStep, ...] = ()  # whose effects `control` does not know: leader/fitting.py
-    takes: Mapping[str, EdgeInputUsage] = field(
-        default_factory=dict
-    )  # by id, of Python steps whose function is known
+    node_labels: Mapping[str, str] = field(default_factory=dict)  # Labels that all steps require.
+    # Steps whose effects `control` lacks. See leader/versions/remote_python_steps.py.
+    python_steps: tuple[PythonStep, ...] = ()
+    # Parameters of the known Python functions, by step id.
+    takes: Mapping[str, EdgeInputUsage] = field(default_factory=dict)
 
 
 T = TypeVar("T")
@@ -65,13 +65,13 @@ _SENT = b"+"
 
 
 class CompileFunction(Protocol):
-    """Raises RequestInvalid, TooLarge."""
+    """Compiles a raw payload. Raises RequestInvalid or TooLarge."""
 
     def __call__(self, raw: bytes, packages: Packages = NO_PACKAGES, /) -> CompiledDefinition: ...
 
 
 class DefinitionCache:
-    """The cache. Owner of what has been compiled; bounded in number and bytes, least recently used goes first."""
+    """An LRU cache of compiled definitions, limited by count and by size."""
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class DefinitionCache:
         thread: bool = True,
         packages: Callable[[], Packages] = lambda: NO_PACKAGES,
     ) -> None:
-        """`packages` gives the same object until one comes or goes."""
+        """Create an empty cache. `packages` must return the same object until a package is added or removed."""
         self._packages_now = packages
         self._packages = NO_PACKAGES
         self._sent = b""
@@ -101,7 +101,7 @@ class DefinitionCache:
             self._executor.shutdown(wait=False, cancel_futures=True)
 
     def cached(self, raw: bytes, name: bytes | None = None) -> CompiledDefinition | None:
-        """The compiled form if it is remembered. `name`: as for `compiled`."""
+        """Return the compiled definition if it is cached. See `compiled` for `name`."""
         name = self._key(raw, name)
         found = self._by_name.get(name)
         if found is not None:
@@ -109,9 +109,11 @@ class DefinitionCache:
         return found
 
     async def compiled(self, raw: bytes, name: bytes | None = None) -> CompiledDefinition:
-        """The compiled form; big payloads are compiled off the loop. Raises RequestInvalid, TooLarge, Conflict.
+        """Return the compiled definition, compiling large payloads in a thread.
 
-        `name`: the hash of its plan, for one that is stored: a start of a registered workflow then hashes nothing."""
+        For a stored definition, pass its plan hash as `name` to avoid hashing the payload. Raises RequestInvalid,
+        TooLarge or Conflict.
+        """
         key = self._key(raw, name)
         found = self.cached(raw, key)
         if found is not None:
@@ -125,7 +127,7 @@ class DefinitionCache:
         return compiled
 
     async def compile_with_placeholders(self, raw: bytes, control: ControlPlan) -> CompiledDefinition:
-        """Of a stored definition whose packages are gone: to be read, and never run. Raises RequestInvalid."""
+        """Compile a stored definition whose packages were removed, for reading only. Raises RequestInvalid."""
         return await self.offload(
             len(raw), lambda: self._compile(raw, placeholder_packages_for(raw, control))
         )
@@ -140,7 +142,7 @@ class DefinitionCache:
         return name or hashlib.sha256(raw).digest() + self._sent
 
     async def offload(self, size: int, work: Callable[[], T]) -> T:
-        """Work on so many bytes of payloads: off the loop, if they are many."""
+        """Run work on `size` bytes of payloads, in the compiler's thread if that is large."""
         if size <= self._inline_bytes_max or self._executor is None:
             return work()
         return await asyncio.get_running_loop().run_in_executor(self._executor, work)

@@ -1,10 +1,12 @@
-"""What the API gets of executions and workflows, and the part of the engine that has a fast way of its own: starting
-executions, looking at one, following it. All else is a question (node/cluster/questions.py).
+"""The `Engine` interface, and the views of executions and workflows that the API receives.
 
-Values (`inputs`, step results, final outputs) are encoded with `workflow.codec` and stay opaque here; JSON
-exists only at the API's edge. All times are Unix seconds of cluster time (node/coordinator/clock.py).
+`Engine` covers only the fast paths: starting, reading and following executions. Everything else is a query to the
+leader (node/cluster/rpc/queries.py).
 
-The structs also travel between nodes, as arrays: new fields go to the end, with defaults.
+Values (`inputs`, step results, final outputs) are encoded with `node.language.codec` and are opaque here. Only the API
+converts them to JSON. All times are Unix seconds of cluster time (node/coordinator/clock.py).
+
+The structs are also sent between nodes as arrays, so add new fields at the end, with defaults.
 """
 
 from __future__ import annotations
@@ -41,21 +43,28 @@ StepStatus = Literal[
 
 
 INLINE_SUFFIX: Final = " (inline)"
-"""Behind the `workflow_id` of an execution whose workflow was sent along under the id of a registered one, and is none
-of its versions: it is listed, limited and counted apart. No registered id can end so."""
+"""The suffix of the `workflow_id` of an inline workflow that uses a registered id but matches none of its versions.
+
+Such executions are listed, limited and counted separately. No registered id can have this suffix.
+"""
 
 DRAFT_SUFFIX: Final = " (draft)"
-"""The same of one that was sent along as a draft of that workflow, by somebody who may register it: rules take it for
-that one. Its version is DRAFT_VERSION."""
+"""The suffix for an inline draft of a workflow, sent by a user who may register that workflow.
+
+Access rules treat the draft as the workflow itself. Its version is `DRAFT_VERSION`.
+"""
 DRAFT_VERSION: Final = 0
 
 TEST_RUN_TAG: Final = "trial"
-"""The tag of a trial: the id of the step that is tried, or WHOLE_TRIAL."""
+"""The tag of a test run. Its value is the id of the tested step, or `FULL_TEST_RUN`."""
 FULL_TEST_RUN: Final = "*"
 
 
 def is_test_run(workflow_id: str, tags: Mapping[str, str]) -> bool:
-    """That of one step has no workflow's id; people's own tags of this name are told apart by that."""
+    """Return whether an execution is a test run, rather than one with a user's own tag of the same name.
+
+    The test run of a single step is recognized by having no workflow id, or that of a draft.
+    """
     return TEST_RUN_TAG in tags and (
         not workflow_id or workflow_id.endswith(DRAFT_SUFFIX) or tags[TEST_RUN_TAG] == FULL_TEST_RUN
     )
@@ -67,41 +76,41 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     execution_id: str
     workflow: bytes | None = None
     workflow_id: str | None = None
-    version: VersionPin = None  # a label from feature level 10 on
+    version: VersionPin = None  # May be a label from feature level 10.
     inputs: bytes | None = None
     priority: int = 5
     tags: dict[str, str] = {}
     idempotency_key: str | None = None
     tenant: str = "default"
     by: Caller | None = None
-    """Who asked for it: starts share batches, so the caller is not that of the running task."""
-    digest: bytes = b""  # of the inputs where these are sealed: a repetition is sealed otherwise
+    """The caller. Starts are batched, so this cannot be taken from the current task."""
+    digest: bytes = b""  # A digest of encrypted inputs, whose ciphertext differs on each retry.
     keys: dict[str, str] | None = (
-        None  # where inputs are sealed: key expressions of policies -> what stands for them
+        None  # For encrypted inputs: the value to use for each policy key expression.
     )
     trace: str = ""
-    """Below which it is told (trace_ids); "": it is not traced."""
-    starter: TriggerOrigin | None = None  # what starts it by itself
+    """The parent trace context (see trace_ids), or "" if the execution is not traced."""
+    starter: TriggerOrigin | None = None  # The trigger that starts it.
     claim: Plain = b""  # see `commands.Start`
-    slot: str | None = None  # the key by which the starter's turns are shared, if it has one: see Starter.key
-    is_literal: bool = False  # the inputs are a stranger's: what looks like the name of a payload is none
-    draft_of: str = ""  # with `workflow`: whose rights its steps are to have (leader/sent_along.py)
-    marks: WorkflowClassification | None = None  # by which its inputs are sealed, under `row`
+    slot: str | None = None  # The key of the trigger's concurrency limit, if any. See `TriggerOrigin.key`.
+    is_literal: bool = False  # The inputs are untrusted, so apparent payload references are plain data.
+    # With `workflow`: the workflow whose permissions the steps should get (leader/admission/inline_workflow.py).
+    draft_of: str = ""
+    marks: WorkflowClassification | None = None  # Used to encrypt the inputs under `row`.
     row: NewDataKey | None = None
-    extra_classification: WorkflowClassification | None = msgspec.field(
-        default=None, name="more_marks"
-    )  # they count together with those of its workflow
-    sources: tuple[Plain, ...] = ()  # rows that its inputs were under: it is about the same people
-    slot_of: str = ""  # the expression that has given `slot`
-    known_as: tuple[Plain, ...] = ()  # what else its idempotency key may stand for; compared, never stored
-    failed_keys: tuple[str, ...] = ()  # of its sealed inputs: see policy_keys.failing_keys
-    refused: str = ""  # see `commands.Start`, as the next
+    # Applies in addition to the workflow's.
+    extra_classification: WorkflowClassification | None = msgspec.field(default=None, name="more_marks")
+    sources: tuple[Plain, ...] = ()  # Key rows that the inputs came from. Their data subjects are inherited.
+    slot_of: str = ""  # The expression that produced `slot`.
+    known_as: tuple[Plain, ...] = ()  # Other digests that match its idempotency key. They are never stored.
+    failed_keys: tuple[str, ...] = ()  # Keys that fail on the encrypted inputs. See `failing_keys`.
+    refused: str = ""  # See `commands.Start` for this field and the next.
     passes_budgets: bool = False
-    owner: str = ""  # the user on whose behalf an alert starts (leader/deferred_starts.py)
+    owner: str = ""  # The user on whose behalf an alert starts (leader/admission/deferred_starts.py).
 
 
 def usage_object(usage: Usage) -> dict[str, Any]:
-    """As the API shows it."""
+    """Return the usage as the API's JSON object."""
     shown: dict[str, Any] = {
         "wall_s": usage.wall_us / 1e6,
         "cpu_s": usage.cpu_us / 1e6,
@@ -127,12 +136,12 @@ class StepView(Struct, frozen=True, kw_only=True, array_like=True):
     finished_at: float | None = None
     error: StepError | None = None
     waits_for: str | None = None
-    usage: Usage | None = None  # of all its attempts, and of the steps that ran in one task with it
+    usage: Usage | None = None  # The total of all attempts, including other steps of the same task.
     in_doubt: bool = False  # it is a write that may have taken effect, although it has no result
 
 
 class SignalView(Struct, frozen=True, array_like=True):
-    """What has become of a signal. `taken`: by a step that waited for it; else it is kept until one does."""
+    """The outcome of a signal. `taken` is true if a waiting step received it, and false if it is buffered."""
 
     taken: bool
     waits: list[str]  # names of the signals that steps of the execution wait for now
@@ -161,17 +170,17 @@ class ExecutionView(Struct, frozen=True, kw_only=True, array_like=True):
     parent: str | None = None  # the execution whose sub_workflow step started this one
     origin: str | None = None  # the execution that this one was forked from
     usage: Usage | None = None
-    """With `steps`: of all attempts. Also without them it tells what it has waited for other regions, if anything."""
-    signal: SignalView | None = None  # in the answer to a signal
-    starter: TriggerOrigin | None = None  # what has started it by itself
-    label: str = ""  # by which it was started
+    """The total usage of all attempts if `steps` is set. Otherwise it holds only the cross-region wait, if any."""
+    signal: SignalView | None = None  # Set in the response to a signal.
+    starter: TriggerOrigin | None = None  # The trigger that started it.
+    label: str = ""  # The version label by which it was started.
     expected_end: tuple[float, float] | None = (
-        None  # 80 of 100 end between these; in the leader's `get` alone
+        None  # An 80% prediction interval. Only the leader's `get` sets it.
     )
 
 
 class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):
-    """A line of a list."""
+    """An execution as it appears in a list."""
 
     id: str
     workflow_id: str
@@ -183,27 +192,27 @@ class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):
     error_message: str | None = None
     steps_total: int = 0
     steps_done: int = 0
-    number: int = 0  # the list goes on below it; 0: the leader does not tell that
+    number: int = 0  # Its position for pagination, or 0 if the leader does not send it.
 
 
 class ExecutionPage(Struct, frozen=True, kw_only=True, array_like=True):
-    """Newest first; `cursor` continues after the last item, None at the end."""
+    """A page of executions, newest first. `cursor` continues after the last item, and is None on the last page."""
 
     items: list[ExecutionSummary]
     cursor: str | None
 
 
 class ExecutionEvent(Struct, frozen=True, kw_only=True, array_like=True):
-    """One line of an execution's history. `seq` counts from 1 without gaps; `type` is stable:
+    """One event in an execution's history. `seq` counts from 1 without gaps.
 
-    loop_progress: how far a loop is whose rounds are summed up, as they do not fit into the history.
-
-    execution_paused, execution_resumed, execution_terminating,
-    execution_accepted, execution_started, step_scheduled, step_started, step_completed, step_failed, step_skipped,
-    step_waiting, attempt_failed, execution_cancelling, execution_completed, execution_failed, execution_cancelled,
+    The values of `type` are stable: execution_paused, execution_resumed, execution_terminating, execution_accepted,
+    execution_started, step_scheduled, step_started, step_completed, step_failed, step_skipped, step_waiting,
+    attempt_failed, execution_cancelling, execution_completed, execution_failed, execution_cancelled,
     execution_terminated, signal_received, decision_counted, timer_fired, step_dead_lettered, dead_letter_redriven,
     dead_letter_resolved, dead_letter_purged, dead_letter_refused, question_reminded, question_escalated,
     question_handed_on, question_asked_back, question_replied.
+
+    In addition, loop_progress summarizes a loop whose iterations do not fit into the history.
     """
 
     seq: int
@@ -216,7 +225,9 @@ class ExecutionEvent(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class BrokenCaller(Struct, frozen=True, array_like=True):
-    """A call that another version breaks. `workflow_id`: the caller's own, "" for a row such as a schedule."""
+    """A caller that a version change breaks. `workflow_id` is the calling workflow, or "" for a row such as
+    a schedule.
+    """
 
     caller: str
     workflow_id: str
@@ -226,7 +237,7 @@ class BrokenCaller(Struct, frozen=True, array_like=True):
 
 
 class Compatibility(Struct, frozen=True, array_like=True):
-    """What another version asks of those who start a workflow. `hidden`: broken calls that are not named."""
+    """The effect of a version change on a workflow's callers. `hidden` counts broken callers that are not listed."""
 
     required: tuple[str, ...] = ()
     gone: tuple[str, ...] = ()
@@ -235,7 +246,7 @@ class Compatibility(Struct, frozen=True, array_like=True):
 
 
 class VersionStatus(Struct, frozen=True, array_like=True):
-    """A version among the others of its workflow; 0 for none."""
+    """A version's labels, and the notable version numbers of its workflow. 0 means that there is no such version."""
 
     labels: tuple[str, ...]
     is_rolled_back: bool = msgspec.field(name="is_turned_back")
@@ -247,7 +258,7 @@ class VersionStatus(Struct, frozen=True, array_like=True):
 
 
 class RegistrationOptions(Struct, frozen=True, array_like=True):
-    """What a registration says of `live`."""
+    """Options that control whether and how a registration moves the `live` label."""
 
     hold: bool = False
     reason: str = ""
@@ -256,7 +267,7 @@ class RegistrationOptions(Struct, frozen=True, array_like=True):
 
 
 class WorkflowView(Struct, frozen=True, kw_only=True, array_like=True):
-    """A registered definition; versions count from 1, the same meaning gives the same version again."""
+    """A registered definition. Versions count from 1, and an equivalent definition keeps its version."""
 
     id: str
     version: int
@@ -267,25 +278,25 @@ class WorkflowView(Struct, frozen=True, kw_only=True, array_like=True):
     payload: Plain | None = None
     steps_total: int = 0
     signers: tuple[str, ...] = ()
-    standing: VersionStatus | None = None  # None: the leader knows no labels
-    compatibility: Compatibility | None = None  # in the answer to a registration
-    warnings: tuple[str, ...] = ()  # there too
+    standing: VersionStatus | None = None  # None if the leader does not support labels.
+    compatibility: Compatibility | None = None  # Set in the response to a registration.
+    warnings: tuple[str, ...] = ()  # Set in the response to a registration.
 
     @property
     def newest(self) -> int:
-        """The highest number of its workflow, if it was asked for without one."""
+        """The workflow's highest version number, provided that the request named no version."""
         return self.version if self.standing is None else self.standing.newest
 
 
 class ReplicaFreshness(Struct, frozen=True, kw_only=True):
-    """How far a replica is. `age_s`: since its newest entry was made; nothing newer than that is in it."""
+    """The progress of a replica. `age_s` is the age of its newest entry."""
 
     applied_index: int
     age_s: float
 
 
 class LeaderStats(Struct, frozen=True, kw_only=True):
-    """What this node knows of the node that leads. `stats` is None when `problem` says why there are none."""
+    """The leader's statistics as this node has fetched them. If `stats` is None, `problem` explains why."""
 
     leader_id: str | None
     term: int
@@ -294,45 +305,49 @@ class LeaderStats(Struct, frozen=True, kw_only=True):
 
 
 class Engine(Protocol):
-    """What a node offers to its API. Every method may raise `ThaiyyalError`."""
+    """The interface that a node offers to its API. Every method may raise `ThaiyyalError`."""
 
     async def start(
         self, requests: Sequence[StartRequest], *, wait_s: float = 0.0
     ) -> list[ExecutionView | ThaiyyalError]:
-        """Accept executions: an answer means that the start is durable. One answer per request, in order.
+        """Start executions, and return a view or an error for each request, in order. A view means a durable start.
 
-        With `wait_s` the views are those at the end of the executions, or at the end of the wait.
+        With `wait_s`, the views are taken when the executions end or the wait times out.
         """
         ...
 
     async def get(
         self, execution_id: str, *, steps: bool = False, wait_s: float = 0.0, stale: bool = False
     ) -> ExecutionView:
-        """`stale`: what this node's own replica knows, at once; `freshness()` says how old that may be."""
+        """Return an execution's view. With `stale`, read the local replica at once. `freshness()` gives its age."""
         ...
 
     async def together(self, works: Sequence[Callable[[], Coroutine[Any, Any, T]]]) -> list[T]:
-        """Many reads at once: what these ask of the leader, by `get` and by questions, goes there in one call. None of
-        them may wait for long. What each gives, in order."""
+        """Run several reads, sending their `get` calls and queries to the leader as one request.
+
+        Returns their results in order. None of them may wait for long.
+        """
         ...
 
     def events(self, execution_id: str, *, after: int = 0) -> AsyncIterator[ExecutionEvent]:
-        """Events with `seq > after`, then live ones; ends after the execution's terminal event."""
+        """Yield the events with `seq > after` and then new ones, up to the execution's terminal event."""
         ...
 
     def freshness(self) -> ReplicaFreshness | None:
-        """Of this node's own replica; None when it has none: then nothing is read stale."""
+        """Return the progress of this node's replica, or None if it has none and so serves no stale reads."""
         ...
 
     def stats(self) -> dict[str, Any]:
-        """Counts and gauges of this node for `/v1/status` and the metrics; cheap, no I/O."""
+        """Return this node's counters and gauges for `/v1/status` and the metrics. This is cheap and does no I/O."""
         ...
 
 
 @runtime_checkable
 class ForwardingEngine(Protocol):
-    """An engine that is one of several: another node may lead."""
+    """An engine in a cluster, where another node may be the leader."""
 
     async def leader_stats(self) -> LeaderStats:
-        """`stats()` of the node that leads, asked for briefly. Raises nothing: a silent leader is an answer."""
+        """Fetch the leader's `stats()` with a short timeout. A failure is reported in the result, and is
+        not raised.
+        """
         ...

@@ -1,7 +1,7 @@
-"""Idempotency keys as clients write them, and what they stand for.
+"""Normalizes idempotency keys, and computes the request digests that are stored with them.
 
-The header is a string of structured fields (draft-ietf-httpapi-idempotency-key-header), so `"k1"`; most clients send
-the bare `k1`. Both are one key, wherever it stands.
+The header is defined as a structured field string (draft-ietf-httpapi-idempotency-key-header), such as `"k1"`, but most
+clients send a bare `k1`. Both forms are the same key everywhere.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _QUOTED: Final = re.compile(r'"((?:[ !#-\[\]-~]|\\["\\])+)"(/[0-9]+)?', re.ASCII
 
 
 def plain_key(key: str) -> str:
-    """Without quotes; the number that a batch puts behind the key of its header stays. Other keys are as they are."""
+    """Unquote a key, preserving the item number that a batch appends. An unquoted key is returned unchanged."""
     if key[:1] != '"':
         return key
     found = _QUOTED.fullmatch(key)
@@ -26,7 +26,10 @@ def plain_key(key: str) -> str:
 
 
 def digest_by_name(request: StartRequest, inputs: bytes | None) -> bytes:
-    """Of the start of a registered workflow, as it was sent: its version, and with that what inputs default to, may
-    change between two equal requests. `inputs`: these, or their keyed digest."""
+    """Return the digest of a request to start a registered workflow. `inputs` may be their keyed digest.
+
+    The request is hashed as it was sent, because the resolved version and its input defaults may change between
+    retries.
+    """
     name = msgspec.msgpack.encode((request.workflow_id, request.version))
     return hashlib.sha256(name + (inputs or b"")).digest()[:16]

@@ -1,8 +1,8 @@
-"""One execution in this process, without a log, stores or workers: for `run --local`, and for replays.
+"""Runs one execution in this process, without a log, stores or workers. Used by `run --local` and by replays.
 
-The same `apply` as in a cluster decides what runs when; this file only lends it a clock and runs what becomes ready.
-Nothing survives the process. Steps run in the functions that the caller hands in: many at once and in real time under
-`run`, one after the other under `follow`, where a `World` says what comes when.
+The same `apply` as in a cluster decides what runs when. This module supplies a clock, and runs ready steps through the
+caller's function. Nothing is persisted. `run` executes steps concurrently in real time. `follow` executes them one at a
+time, and a `SimulatedWorld` decides the order of events.
 """
 
 from __future__ import annotations
@@ -32,28 +32,28 @@ from node.coordinator.state.state import AttemptKey, Execution, Stage, State, en
 from node.language.messages import SegmentResult, StepError, Task
 
 AT_ONCE_MAX: Final = 100
-"""Attempts that run at the same time; the others wait their turn."""
+"""Maximum number of attempts that run concurrently."""
 WRITES_END_S: Final = Settings().writes_end_s
-"""Writes that run when the execution, or their item of a loop, fails may end for so long."""
+"""The time that a running write gets to finish after its execution or loop iteration has failed."""
 
 RunTask = Callable[[Task], Awaitable[SegmentResult]]
 
 
 class SimulatedWorld(Protocol):
-    """All that comes from outside, and when: reports, timers, signals, what operators do. Its time is virtual."""
+    """Supplies all external events in virtual time: reports, timers, signals and operator actions."""
 
     def note(self, fx: Effects) -> None:
-        """A batch was applied: its timers, and the attempts that are to be stopped, are the world's matter."""
+        """Receive an applied batch's effects. The world is responsible for its timers and cancellations."""
 
     def take(self, task: Task, result: SegmentResult) -> None:
-        """A task has run. The world reports that when it is time, or never."""
+        """Receive a task's result. The world decides when to report it, if at all."""
 
     def move_on(self) -> bool:
-        """Nothing is ready: set the clock, and `do` what comes next. False: nothing does."""
+        """Advance the clock and apply the next event, when no task is ready. Return False if there is none."""
 
 
 class InProcessEngine:
-    """Owner of one execution and everything that it starts. Used once."""
+    """Runs one execution and its children. An instance can be used only once."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class InProcessEngine:
         rule: TransitionFactory = Transition,
         world: SimulatedWorld | None = None,
     ) -> None:
-        """With a `world` it is driven by `follow`, else by `run`."""
+        """Create the engine. Drive it with `follow` if there is a `world`, and with `run` otherwise."""
         self._compiled = compiled
         self._run_task = run_task
         self._clock = clock
@@ -73,7 +73,7 @@ class InProcessEngine:
         self._rule = rule
         self._world = world
         self._state = State()
-        self._state.level = LEVEL  # no other version takes part
+        self._state.level = LEVEL  # No older release takes part.
         self._ready: deque[ReadyAttempt] = deque()
         self._running: dict[AttemptKey, asyncio.Task[None]] = {}
         self._timers: dict[TimerSet, asyncio.TimerHandle] = {}
@@ -82,7 +82,7 @@ class InProcessEngine:
 
     @property
     def state(self) -> State:
-        """As a cluster would have it."""
+        """The state, as a cluster would have it."""
         return self._state
 
     @cached_property
@@ -90,7 +90,7 @@ class InProcessEngine:
         return asyncio.get_running_loop().create_future()
 
     async def follow(self) -> None:
-        """Until its world has nothing more. It awaits nothing but `run_task`."""
+        """Run until the world has no more events. This awaits nothing but `run_task`."""
         world = self._world
         assert world is not None
         while True:
@@ -103,7 +103,7 @@ class InProcessEngine:
                 return
 
     async def run(self, execution_id: str, inputs: bytes | None) -> Execution:
-        """The ended execution. Cancelling this ends everything that runs."""
+        """Run the execution to its end, and return it. Cancelling this call stops all running steps."""
         compiled = self._compiled
         start = c.Start(
             execution_id,
@@ -134,7 +134,7 @@ class InProcessEngine:
                 await asyncio.wait(self._running.values())
 
     def apply_commands(self, *commands: Command) -> Effects:
-        """One batch, at the time of the clock: a start, a workflow to register, a signal, what an operator asks."""
+        """Apply the commands as one batch at the clock's current time."""
         fx = apply(self._state, c.Batch(self._clock.wall(), self._chance(), 0, list(commands)), self._rule)
         if self._world is None:
             self._perform(fx)
@@ -187,16 +187,15 @@ class InProcessEngine:
     def _fire(self, timer: TimerSet) -> None:
         early = timer.due - self._clock.wall()
         if early > 0:
-            delay = min(
-                early + 0.001, RECHECK_S
-            )  # the two clocks differ by a little, and by more when the machine sleeps
+            # The two clocks differ slightly, and more after a suspend.
+            delay = min(early + 0.001, RECHECK_S)
             self._timers[timer] = asyncio.get_running_loop().call_later(delay, self._fire, timer)
             return
         self._timers.pop(timer, None)
         self.apply_commands(c.TimerFired(timer.key.id, timer.key.segment, timer.key.path, timer.key.attempt))
 
     def _withdraw(self, key: AttemptKey) -> None:
-        """An attempt that was never handed out, and whose execution or loop is ending."""
+        """Withdraw an attempt that never started and whose execution or loop is ending."""
         if self._execution is not None and not self._execution.status:
             self.apply_commands(c.Withdrawn(*key))
 
@@ -215,9 +214,9 @@ class InProcessEngine:
             running.add_done_callback(partial(self._on_task_done, key))
 
     def _on_task_done(self, key: AttemptKey, task: asyncio.Task[None]) -> None:
-        """A fault of ours in a background task ends the run."""
+        """Clean up after a step's task. An internal error in the task fails the run."""
         if self._running.pop(key, None) is not None and not self._ended.done():
-            self._withdraw(key)  # it was stopped before its first line, and nobody else reports that
+            self._withdraw(key)  # It was cancelled before it started, so nothing else reports it.
         error = None if task.cancelled() else task.exception()
         if error is not None and not self._ended.done():
             self._ended.set_exception(error)

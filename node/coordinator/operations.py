@@ -1,8 +1,9 @@
-"""What an operator asks of one execution. Carried from the API to the leader as they are.
+"""The operations that an operator can request on an execution, and the views of forks, waits, breakers and queues.
 
-The structs travel between nodes as arrays: tags are never reused, new fields go to the end, with defaults. Every one
-says why; that is kept in the history of the execution, with the login of who asks. `by` is who they claim to be: kept
-beside it, as `claimed_by`.
+The structs are sent between nodes as arrays. Never reuse a tag, and add new fields at the end, with defaults.
+
+Each operation's `reason` is stored in the execution's history, with the caller's login. `by` is the name that the
+caller claims, and is stored as `claimed_by`.
 """
 
 from __future__ import annotations
@@ -18,25 +19,27 @@ Status = Literal[
 ]
 BreakerState = Literal["open", "half_open", "closed"]
 ForcedState = Literal["open", "closed", "auto"]
-"""What an operator may ask of a breaker; `auto`: it decides by itself again."""
+"""The states that an operator can force on a breaker. `auto` restores automatic control."""
 
 
 class PauseOperation(Struct, frozen=True, array_like=True, tag=1):
-    """Hand out nothing more of it. What runs goes on, and its results count; timers and signals are taken."""
+    """Stop dispatching the execution's tasks. Running tasks finish normally, and timers and signals still arrive."""
 
     by: str = ""
     reason: str = ""
 
 
 class ResumeOperation(Struct, frozen=True, array_like=True, tag=2):
-    """Hand out again."""
+    """Resume dispatching the tasks of a paused execution."""
 
     by: str = ""
     reason: str = ""
 
 
 class TerminateOperation(Struct, frozen=True, array_like=True, tag=3):
-    """End it at once, with the executions that it waits for. What runs is stopped, and its results are dropped."""
+    """End the execution and the children that it waits for at once. Running tasks are stopped, their
+    results dropped.
+    """
 
     by: str = ""
     reason: str = ""
@@ -50,7 +53,7 @@ class RetryOperation(Struct, frozen=True, array_like=True, tag=4):
 
 
 class SkipOperation(Struct, frozen=True, array_like=True, tag=5):
-    """Take `value` (encoded) as the result of a step that waits or has failed, and go on."""
+    """Use the encoded `value` as the result of a waiting or failed step, and continue."""
 
     step: str
     path: tuple[int, ...] = ()
@@ -60,10 +63,11 @@ class SkipOperation(Struct, frozen=True, array_like=True, tag=5):
 
 
 class ForkOperation(Struct, frozen=True, array_like=True, tag=6):
-    """Start execution `id` with the results that another one had before `step`. The other one is kept as it is.
+    """Start execution `id` with the results that the original had before `step`. The original is not changed.
 
-    `inputs` (an encoded object) replaces its inputs, `results` results of steps before (encoded, by step). `keys` and
-    `digest` stand for sealed ones where policies' keys are computed and repetitions compared (as in StartRequest).
+    `inputs` (an encoded object) replaces the inputs, and `results` replaces the encoded results of earlier steps. If
+    these are encrypted, `keys` supplies the policy keys and `digest` identifies a repeated request, as in
+    `StartRequest`.
     """
 
     id: str
@@ -72,26 +76,26 @@ class ForkOperation(Struct, frozen=True, array_like=True, tag=6):
     results: dict[str, BigValue] = {}
     by: str = ""
     reason: str = ""
-    trace: str = ""  # below which it is told (trace_ids); "": it is not traced
+    trace: str = ""  # The parent trace context (see trace_ids), or "" if not traced.
     keys: dict[str, str] | None = None
     digest: Plain = b""
-    row: Plain = b""  # an encoded NewKey, where the other one has marked values
+    row: Plain = b""  # An encoded `NewKey`, if the original has classified values.
     at: int | None = (
-        None  # the state after this event, in the place of `step`; from feature level 15 on, as the rest
+        None  # Fork after this event instead of at `step`. This field and those below need feature level 15.
     )
-    path: tuple[int, ...] = ()  # the round of `step`
-    workflow: Plain | None = None  # another definition
+    path: tuple[int, ...] = ()  # The loop iteration of `step`.
+    workflow: Plain | None = None  # A replacement definition.
     version: int | None = None  # another version of its workflow
     is_paused: bool = False
 
     @property
     def needs_recording(self) -> bool:
-        """Is it certain that the record of the other one will not do?"""
+        """Whether the fork certainly needs the original's recording, and not just its record."""
         return self.at is not None or bool(self.path) or self.workflow is not None or self.version is not None
 
     @property
     def needs_recording_level(self) -> bool:
-        """Does it say anything that members below feature level 15 would pass over?"""
+        """Whether the fork uses a field that members below feature level 15 would ignore."""
         return self.needs_recording or self.is_paused
 
     @property
@@ -111,7 +115,11 @@ Operation = (
 
 
 class ReusedResult(Struct, frozen=True, array_like=True):
-    """`stale`: what it has read, and the fork has otherwise, as expressions. `given`: by whoever forks."""
+    """A step result that a fork takes over.
+
+    `stale` lists the expressions that the step read and that differ in the fork. `given` means that the caller supplied
+    the result.
+    """
 
     step: str
     path: tuple[int, ...]
@@ -120,7 +128,11 @@ class ReusedResult(Struct, frozen=True, array_like=True):
 
 
 class UpcomingStep(Struct, frozen=True, array_like=True):
-    """`certain`: it runs unless something fails. `expected`: that, or the origin has run it there."""
+    """A step that a fork may run.
+
+    `certain` means that it runs unless something fails. `expected` means that it is certain, or that the original ran
+    it.
+    """
 
     step: str
     path: tuple[int, ...]
@@ -129,7 +141,7 @@ class UpcomingStep(Struct, frozen=True, array_like=True):
 
 
 class RepeatedWrite(Struct, frozen=True, array_like=True):
-    """A write, or the start of a child. `event`: of the origin; None: its history does not tell it."""
+    """A write or child start that a fork would repeat. `event` is its event in the original's history, if known."""
 
     step: str
     path: tuple[int, ...]
@@ -138,7 +150,7 @@ class RepeatedWrite(Struct, frozen=True, array_like=True):
 
 
 class ForkPreview(Struct, frozen=True, array_like=True):
-    """What a fork would do. `at` None: it is from a step, with all that does not follow that."""
+    """A preview of a fork. If `at` is None, the fork starts at a step and reuses everything not downstream of it."""
 
     origin: str
     at: int | None
@@ -150,7 +162,9 @@ class ForkPreview(Struct, frozen=True, array_like=True):
 
 
 class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):
-    """Why one step does not go on. `code` is stable; times are cluster time; `to_change` is what would change it."""
+    """The reason why one step is not progressing. `code` is stable, `to_change` is the remedy, times are
+    cluster time.
+    """
 
     step: str
     code: str
@@ -177,7 +191,7 @@ class WriteView(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class ExecutionExplanation(Struct, frozen=True, kw_only=True, array_like=True):
-    """Why an execution is where it is. `more`: reasons that were left out."""
+    """An explanation of an execution's status. `more` counts the reasons that were omitted."""
 
     execution_id: str
     status: Status
@@ -190,7 +204,7 @@ class ExecutionExplanation(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class BreakerView(Struct, frozen=True, kw_only=True, array_like=True):
-    """A circuit breaker as the leader sees it. Times are cluster time; `until`: the next probe, or the end of one."""
+    """A circuit breaker as the leader sees it. `until` is the cluster time at which a probe next starts or ends."""
 
     id: str
     tenant: str
@@ -202,65 +216,68 @@ class BreakerView(Struct, frozen=True, kw_only=True, array_like=True):
     forced: bool = False
     by: str = ""
     reason: str = ""
-    calls: int = 0  # within the window, since it has closed
+    calls: int = 0  # Calls in the window since the breaker last closed.
     failures: int = 0
     slow: int = 0
-    parked: int = 0  # attempts that it holds
-    claimed_by: str = ""  # who else `by` said to be
+    parked: int = 0  # Attempts that wait for the breaker.
+    claimed_by: str = ""  # The name that `by` claimed.
 
 
 class QueueDemand(Struct, frozen=True, kw_only=True, array_like=True):
-    """How much work a queue has for how many runners (node/coordinator/leader/demand.py); name "": all queues together.
+    """The load and capacity of a queue, or of all queues if `name` is "". See
+    node/coordinator/leader/scheduling/queue_demand.py.
 
-    Of `workers` (nodes without a vote) and voters those are counted that take the queue and get tasks now.
+    Only nodes that serve the queue and currently accept tasks count. `workers` is the number of those without a vote.
     """
 
     name: str
     backlog: int  # tasks that wait for a runner
-    oldest_age_s: float  # how long the first of them has waited
-    drain_per_s: float  # tasks handed out, in the mean of the last seconds
-    load: float  # how many runners would be busy all the time
+    oldest_age_s: float  # The wait of the oldest task.
+    drain_per_s: float  # The recent mean dispatch rate.
+    load: float  # The number of runners that the work would keep busy.
     slots: int
     slots_busy: float
-    slots_voters: int  # of `slots`
+    slots_voters: int  # The part of `slots` that is on voters.
     workers: int
 
     @property
     def by_region(self) -> dict[str, int]:
-        """Of `backlog`: those that may run in one region only."""
+        """The part of `backlog` that requires a specific region, by region."""
         return {}
 
 
 class QueueDemandInRegions(QueueDemand, frozen=True, kw_only=True):
-    """Sent where something waits for a region: an array has all its fields, and others are to have no byte more."""
+    """A `QueueDemand` with a regional backlog. It is a subclass so that other responses need no extra array field."""
 
     by_region: dict[str, int] = {}
 
 
 class QueueView(Struct, frozen=True, kw_only=True, array_like=True):
-    """A queue as the leader sees it. `paused_since`: cluster time since which nothing of it is handed out;
-    `waiting_since`: of what waits longest; `handed_out`: attempts, ever counting up while there is work; `unfit`: of
-    those that wait, how many require labels that no worker of this queue has."""
+    """A queue as the leader sees it.
+
+    `paused_since` and `waiting_since` (of the oldest attempt) are cluster times. `handed_out` counts dispatches, and
+    keeps growing while the queue has work. `unfit` counts waiting attempts whose labels no worker of the queue has.
+    """
 
     name: str
     waiting: int
-    workers: int  # that take it, with labels or without
-    slots: int  # of these
+    workers: int  # Workers that serve the queue, whatever their labels.
+    slots: int  # The capacity of those workers.
     paused_since: float | None = None
     paused_by: str = ""
     reason: str = ""
     waiting_since: float | None = None
     handed_out: int = 0
     unfit: int = 0
-    claimed_by: str = ""  # who else `paused_by` said to be
+    claimed_by: str = ""  # The name that `paused_by` claimed.
 
     @property
     def by_region(self) -> dict[str, int]:
-        """Of `waiting`: those that may run in one region only."""
+        """The part of `waiting` that requires a specific region, by region."""
         return {}
 
 
 class QueueViewInRegions(QueueView, frozen=True, kw_only=True):
-    """As `QueueDemandInRegions`."""
+    """A `QueueView` with a regional backlog. See `QueueDemandInRegions`."""
 
     by_region: dict[str, int] = {}

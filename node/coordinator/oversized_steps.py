@@ -1,6 +1,7 @@
-"""Steps with `resources` that no member could take, however idle it were. Pure.
+"""Finds steps whose `resources` exceed what any member could provide, even when idle.
 
-That is a warning and no refusal: the node may still come. Members that are down, paused or draining count.
+This produces warnings and not errors, because a suitable node may still join. Members that are down, paused or draining
+are included.
 """
 
 from __future__ import annotations
@@ -30,15 +31,15 @@ warnings_max: Final = 100
 
 
 class MemberResources(Struct, frozen=True, array_like=True):
-    """Of a member that takes steps."""
+    """The queues, labels and resources of a member that runs steps."""
 
-    queues: list[str] | None  # None: all
+    queues: list[str] | None  # None means all queues.
     labels: dict[str, str]
-    size: ResourceSize | None  # None: it has not told yet
+    size: ResourceSize | None  # None if it has not reported yet.
 
 
 def member_resources_of(members: Iterable[ClusterMember]) -> list[MemberResources]:
-    """One for each member that takes steps, but for those that went down before they told what they have."""
+    """Return the resources of each member that runs steps, except those that went down before reporting them."""
     return [
         MemberResources(each.queues, each.labels, None if each.offer is None else each.offer.size)
         for each in members
@@ -49,7 +50,7 @@ def member_resources_of(members: Iterable[ClusterMember]) -> list[MemberResource
 def find_oversized_steps(
     plan: ControlPlan, nodes: Sequence[MemberResources]
 ) -> Iterator[tuple[str, str, str]]:
-    """(id of the step, place in its policy, what is wrong and what to do), at most `warnings_max`."""
+    """Yield up to `warnings_max` warnings as (step id, path in its policy, message)."""
     count = 0
     for segment in plan.segments:
         if segment.policy is not None and segment.policy.resources is not None and count < warnings_max:

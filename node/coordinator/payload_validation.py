@@ -1,8 +1,8 @@
-"""Every problem of a payload, with its place: what `validate` shows, and a start would refuse or fail on.
+"""Finds every problem in a workflow payload, with its location. `validate` shows these, and a start would fail on them.
 
-Finds what the loader finds (JSON, field types, required fields), what the planner finds (cycles, duplicate ids, edges
-to nowhere), and step types that this node does not run: those load, and fail their execution. Warnings are beside that
-(workflow/findings.py): they make no payload invalid.
+This covers loader errors (JSON, field types, required fields), planner errors (cycles, duplicate ids, dangling edges),
+and unknown step types, which would load but fail at run time. Warnings (node/language/analysis/lint.py) are reported
+separately and do not make a payload invalid.
 """
 
 from __future__ import annotations
@@ -23,25 +23,25 @@ from node.language.plan import Plan, compile_plan
 from node.language.steps.base import StepType
 from node.language.steps.registry import LEVEL1
 
-# Far more than a person reads at once; a generated payload may be wrong in every step.
+# A generated payload may have an error in every step, and nobody reads more than this.
 problems_max = 200
 
 
 @dataclass(frozen=True, slots=True)
 class CheckReport:
-    """What a check found; `valid` is False as soon as there is one problem."""
+    """The result of validating a payload. `valid` is False if there is any problem."""
 
     valid: bool
-    error: str  # the first problem, in the original's words; "" when valid
+    error: str  # The first problem, worded as in the original Thaiyyal, or "".
     problems: tuple[Problem, ...] = ()
     steps_total: int = 0
-    loads: bool = True  # False: the original's decoder refuses it
-    warnings: tuple[Problem, ...] = ()  # what runs, and hardly does what was meant
+    loads: bool = True  # False if the original Thaiyyal's decoder rejects the payload.
+    warnings: tuple[Problem, ...] = ()  # Constructs that run but are probably mistakes.
     plan: Plan | None = field(default=None, compare=False, repr=False)
 
 
 class PayloadChecker(Protocol):
-    """`check_payload` with the step types of a node."""
+    """The signature of `check_payload` once it is bound to a node's step types."""
 
     def __call__(
         self,
@@ -60,10 +60,11 @@ def check_payload(
     elsewhere: Mapping[str, StepType] | None = None,
     packages: Packages = NO_PACKAGES,
 ) -> CheckReport:
-    """Check a payload against the built-in step types, `user_types` and `packages`. Never raises for what is in it.
+    """Validate a payload against the built-in step types, `user_types` and `packages`. Bad content never raises.
 
-    `elsewhere`: stand-ins for types that only other nodes have. With it, the Python steps of a workflow that
-    requires node labels are left to the caller."""
+    `elsewhere` holds placeholders for step types that only other nodes have. If it is given, the caller must check the
+    Python steps of a workflow that requires node labels.
+    """
     registry = {**(elsewhere or {}), **LEVEL1, **(user_types or {})}
     try:
         definition = loader.load(raw, registry=registry, for_others=elsewhere is not None, packages=packages)
@@ -77,7 +78,7 @@ def check_payload(
         warnings = tuple(Problem(found.path, found.message, "warning") for found in lint_workflow(plan))
     except LoadError as error:
         problems += _problems(error)
-    if definition.level == 1:  # level 2 refuses them at load
+    if definition.level == 1:  # Language version 2 rejects unknown types while loading.
         problems += _unknown_types(definition, {*registry, *step_names(packages)})
     problems = problems[:problems_max]
     steps_total = len(definition.steps)
@@ -89,10 +90,10 @@ def check_payload(
 
 
 def _not_a_workflow_warning(raw: bytes | str) -> tuple[Problem, ...]:
-    """Whatever is an object without `nodes` loads, as in the original, and runs nothing."""
+    """Warn about an object without `nodes`. It loads, as in the original Thaiyyal, but runs nothing."""
     try:
         document = json.loads(raw)
-    except (ValueError, RecursionError):  # the original reads more than Python does
+    except (ValueError, RecursionError):  # The original's parser accepts more than Python's.
         return ()
     if not isinstance(document, dict) or "nodes" in document:
         return ()

@@ -1,7 +1,8 @@
-"""The Python steps of a workflow with node labels, as the nodes that have these labels declare them. Pure.
+"""Checks the Python steps of a workflow with node labels against the step types that those nodes declare.
 
-The leader's own modules say nothing about such a workflow (workflow/node_labels.py). It is compiled without them, and
-checked and given its effects once, when its plan goes into the log: later leaders need neither the code nor the nodes.
+The leader's own modules do not apply to such a workflow (node/language/policies/node_labels.py), so it is compiled
+without them. Its steps are checked and given their effects once, when the plan enters the log. Later leaders need
+neither the code nor the nodes.
 """
 
 from __future__ import annotations
@@ -24,28 +25,28 @@ _BY_CAUTION: Final = ("pure", "read", "write")
 
 
 class PythonStep(NamedTuple):
-    """It is the last step of its segment, and the only one there that may have an effect."""
+    """A Python step. It is the last step of its segment, and the only one in it that may have an effect."""
 
     name: str
     path: str
     segment: int
-    fields: frozenset[str] | None  # that it gives to its function; None: a template does
+    fields: frozenset[str] | None  # The arguments that it passes, or None if a template supplies them.
 
     def missing_fields(self, capabilities: WorkerCapabilities) -> list[str]:
-        """The fields that it would have to give on such a node."""
+        """Return the fields that such a node requires and that the step does not pass."""
         needed = capabilities.fields_required.get(self.name, ())
         return [] if self.fields is None else [name for name in needed if name not in self.fields]
 
 
 class NodeStepTypes(NamedTuple):
-    """A live node that takes steps."""
+    """The labels and capabilities of a live node that runs steps."""
 
     labels: Mapping[str, str]
     capabilities: WorkerCapabilities
 
 
 def python_steps(plan: Plan) -> tuple[PythonStep, ...]:
-    """Those of a workflow that requires node labels; none of any other."""
+    """Return the workflow's Python steps if it requires node labels, and none otherwise."""
     found = []
     for segment in plan.segments if plan.definition.required_labels else ():
         step = plan.steps[segment.steps[-1]].step
@@ -60,8 +61,10 @@ def python_steps(plan: Plan) -> tuple[PythonStep, ...]:
 def with_declared_effects(
     control: ControlPlan, steps: Sequence[PythonStep], nodes: Sequence[NodeStepTypes]
 ) -> ControlPlan:
-    """With the most cautious effect that a node with its labels declares for each step; `write` where there is no such
-    node. Raises RequestInvalid for what these nodes would not load."""
+    """Return the plan with the most cautious effect that any matching node declares for each step.
+
+    Without such a node, the effect is `write`. Raises RequestInvalid for steps that these nodes would not load.
+    """
     segments, problems = list(control.segments), list[Problem]()
     for step in steps:
         policy = segments[step.segment].policy

@@ -1,7 +1,7 @@
-"""One replica of the state machine: what raft drives, on every voter, leading or not.
+"""One replica of the state machine. Raft drives it on every voter, whether or not that leads.
 
-Applies entries, puts big batches together from their parts, keeps both stores up with the state. What a batch asks for
-is handed to a listener (the leader's shell, and the waiting clients of this node).
+It applies entries, assembles large batches from their parts, and flushes the state to both stores. The effects of each
+batch go to a listener, which serves the `Leader` and this node's waiting clients.
 """
 
 from __future__ import annotations
@@ -35,49 +35,52 @@ _POLL_INTERVAL_S: Final = 0.005
 
 
 class Replica:
-    """Owner of the state. Implements raft's StateMachine."""
+    """Owns the state, and implements Raft's `StateMachine`."""
 
     def __init__(
         self, stores: Stores, clock: ClusterClock, settings: Settings, schema: Schema = CORE
     ) -> None:
-        """Loads the state from the stores: blocks for about a second per 100,000 live executions."""
+        """Load the state from the stores. This blocks for about a second per 100,000 live executions."""
         self.schema = schema
         self._stores = stores
         self._clock = clock
         self._settings = settings
         self.state, self.applied_index, self._term = stores.load()
         self.feed = ChangeFeed(self.applied_index)
-        self._parts: list[bytes] = []  # of the one big batch under way
+        self._parts: list[bytes] = []  # The parts of the large batch that is being assembled.
         self._parts_token = 0
         self._read_ahead: deque[tuple[bytes, Batch[Any] | BatchPart]] = deque(maxlen=settings.proposals_max)
         self._flush_requested = asyncio.Event()
-        self._begin_wanted = False  # by a flush that waits for the end of a big batch
+        self._begin_wanted = False  # A flush is waiting for a large batch to complete.
         self._flush_begun = asyncio.Event()
         self._last_flush_index = self.applied_index
         self._applying = self.applied_index
         self._vault = self.state.vault
-        self._vault_revision = -1  # at the last look
+        self._vault_revision = -1  # When `vault_index` was last computed.
         self._vault_index = 0
-        self._swap = threading.Lock()  # short: between a flush that begins and a snapshot that takes effect
+        self._swap = threading.Lock()  # Held briefly, to order the start of a flush against a snapshot swap.
         self._restoring = False
         self._flushers = 0
         self._is_consistent = (
-            True  # no entry has stopped in the middle: then the state is of no index, and is never written
+            # False if an entry was only partly applied. Such a state matches no index, and is never written.
+            True
         )
         self.follows_clock = True
-        """Entries may be ahead of this replica's clock. Not while it leads: their time is its own."""
+        """Whether applied entries may advance this replica's clock. It is False on the leader, which sets
+        their times.
+        """
         self.on_applied: OnApplied = _ignore
         self.on_restored: Callable[[], None] = _ignore_restore
-        """*(thread)* The state was replaced by a snapshot."""
+        """Called from another thread after a snapshot has replaced the state."""
         self.dropped_total = 0
 
-    # ---- raft's StateMachine ----------------------------------------------------------------------------------
+    # ---- Raft's StateMachine -------------------------------------------------------------------------------
 
     def apply(self, index: int, term: int, commands: Sequence[bytes]) -> list[object]:
-        """Apply one entry. The result of a command is the list of its answers, None for a part."""
+        """Apply one entry. Returns the list of command results for each batch, or None for an incomplete one."""
         if term != self._term:
             self._term = term
-            self._parts = []  # of a leader that is gone; its client was told that the outcome is unknown
+            self._parts = []  # These came from a former leader, whose client got an unknown outcome.
         results: list[object] = []
         self._is_consistent = False
         self._applying = index
@@ -93,7 +96,7 @@ class Replica:
 
     @property
     def vault_index(self) -> int:
-        """Who has applied this entry has the vault and the access rules as they are here; 0: there never were any."""
+        """The log index from which a replica has the current vault and access rules, or 0 if there never were any."""
         vault, rights = self.state.vault, self.state.rights
         revision = vault.revision + rights.text_changes
         if vault is not self._vault or revision != self._vault_revision:
@@ -125,21 +128,21 @@ class Replica:
         return fx.answers
 
     def read_ahead(self, data: bytes) -> None:
-        """Decode what is about to be proposed here, and keep it for `apply`. Raises for what no replica could read."""
+        """Decode an entry that is about to be proposed, and cache it for `apply`. Raises if it cannot be decoded."""
         entry = self.schema.decode(data)
         if len(data) <= self._settings.entry_bytes_max:
             self._read_ahead.append((data, entry))
 
     def forget_read_ahead(self) -> None:
-        """What was proposed and never applied would stay in memory; the rest is decoded once more."""
+        """Clear the decoded entries, so that those never applied do not stay in memory. Others are decoded again."""
         self._read_ahead.clear()
 
     def _decode(self, data: bytes, index: int) -> Batch[Any] | BatchPart:
-        """Raises CommandUnknown: to go on without it would make another state than the others have."""
+        """Decode an entry. Raises CommandUnknown, because skipping it would make this replica diverge."""
         while self._read_ahead:
             ahead, entry = self._read_ahead[0]
             if ahead != data and len(self._read_ahead) == 1:
-                break  # it may be the next one
+                break  # It may match the next entry.
             self._read_ahead.popleft()
             if ahead == data:
                 return entry
@@ -152,7 +155,10 @@ class Replica:
             ) from error
 
     def _assemble(self, part: BatchPart) -> Batch[Any] | None:
-        """A leader sends one big batch at a time: a first part ends whatever was under way."""
+        """Add a part, and return the batch once it is complete.
+
+        A leader sends one large batch at a time, so a first part discards any incomplete batch.
+        """
         if part.index == 0:
             self._parts = [part.chunk]
             self._parts_token = part.token
@@ -169,15 +175,15 @@ class Replica:
         return batch
 
     def durable_index(self) -> int:
-        """See raft.StateMachine."""
+        """Return the last log index that the stores contain. See `raft.StateMachine`."""
         return self._stores.durable_index
 
     def begin_snapshot(self) -> tuple[int, Iterator[bytes]]:
-        """See raft.StateMachine."""
+        """Return a snapshot's log index and its chunks. See `raft.StateMachine`."""
         return self._stores.begin_snapshot()
 
     def restore(self, index: int, term: int, chunks: Iterable[bytes]) -> None:
-        """*(thread)* See raft.StateMachine."""
+        """Replace the state with a snapshot. This is called from another thread. See `raft.StateMachine`."""
         with self._swap:
             self._restoring = True
         try:
@@ -191,29 +197,34 @@ class Replica:
         self.on_restored()
 
     async def begin_copy(self) -> StoreCopy:
-        """A copy of everything that was acknowledged before the call, at least. Needs `run_flushes` running."""
+        """Start a copy that includes everything acknowledged before the call. `run_flushes` must be running."""
         return await begin_copy(self._stores, self.applied_index, self._flush_requested.set)
 
-    # ---- flushing ---------------------------------------------------------------------------------------------
+    # ---- Flushing ------------------------------------------------------------------------------------------
 
     async def run_flushes(self) -> None:
-        """Flush every `flush_interval_s`, later when big executions were written, or when much has ended. Ends only
-        with an error."""
+        """Flush every `flush_interval_s`, until an error occurs.
+
+        The interval grows after large executions were written, and a flush starts early when many executions have
+        ended.
+        """
         settings = self._settings
         while True:
             pause_s = self._stores.big_bytes / settings.flush_big_bytes_per_s
             pause_s = max(settings.flush_interval_s, min(pause_s, settings.flush_interval_s_max))
             if self.applied_index == self._last_flush_index and not self._stores.big_bytes:
                 await until_beat(pause_s, unless=self._flush_requested)
-            else:  # not on the beat: all voters would be busy with it at once
+            else:  # Avoid the shared tick, or all voters would flush at once.
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(pause_s):
                         await self._flush_requested.wait()
             await self.flush()
 
     async def flush(self) -> None:
-        """Bring the stores up to the state. Returns at once when they are, or when a flush is under way. One whose
-        caller was cancelled is finished by the next."""
+        """Write the state to the stores. Returns at once if they are current or another flush is running.
+
+        If a caller is cancelled, the next call completes its flush.
+        """
         self._flush_requested.clear()
         is_unfinished = self._stores.is_flushing
         if not self._is_consistent or (
@@ -240,8 +251,10 @@ class Replica:
             await self.flush()
 
     async def wait_durable(self, wait_s: float) -> None:
-        """Until the stores have what is applied now. `run_flushes` does the work, so this may be cancelled. Raises
-        Unavailable."""
+        """Wait until the stores contain everything that is applied now. Raises Unavailable after `wait_s`.
+
+        This is safe to cancel, because `run_flushes` does the work.
+        """
         target = self.applied_index
         try:
             async with asyncio.timeout(wait_s):
@@ -264,8 +277,8 @@ class Replica:
 
 
 def _ignore(batch: Batch[Any], fx: Effects) -> None:
-    """Nobody listens yet: the log is being replayed."""
+    """Do nothing. This is the listener while the log is being replayed."""
 
 
 def _ignore_restore() -> None:
-    """Nobody listens yet: the log is being opened."""
+    """Do nothing. This is the listener while the log is being opened."""

@@ -1,4 +1,4 @@
-"""Every number of the coordinator, each with its reason. Those that decide inside `apply` are in `state.Limits`."""
+"""The coordinator's tunable values, each with its rationale. Limits that `apply` uses are in `state.Limits`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MIB = 1024 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """Numbers of one node's coordinator; the leader's count."""
+    """The settings of one node's coordinator. For cluster-wide behaviour, the leader's values apply."""
 
     limits: Limits = field(default_factory=Limits)
     """Limits that this node replicates to the cluster when it becomes the leader."""
@@ -227,8 +227,11 @@ class Settings:
 
     @property
     def audit_rows_max(self) -> int:
-        """Records of the audit log in history.db, 400 bytes each. So many come together only while no segments are
-        cut; what is set to be kept is counted exactly, unless an archive waits for it."""
+        """Maximum number of audit records in history.db, at 400 bytes each.
+
+        The default is reached only while no segments are finalized. A configured `audit_keep_max` applies exactly,
+        unless records must wait for an archive.
+        """
         if self.audit_keep_max and not self.audit_archive:
             return self.audit_keep_max
         return max(self.audit_keep_max, 20_000_000, self.audit_disk_bytes // 400)
@@ -260,13 +263,16 @@ FLOW_LIMITS: Final = (
     "audit_keep_max",
     "audit_segment_max",
 )
-"""What an operator sets with `start --limit`: how much is let in, what goes first, what is kept."""
+"""The admission, scheduling and retention settings that an operator can change with `start --limit`."""
 _DEAD_LETTER_LIMITS: Final = {"dead_letters_keep_s": "keep_s", "dead_letters_max": "count_max"}
 
 
 def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
-    """The settings with these of FLOW_LIMITS changed. Raises ValueError for another name, or no number from 1 on;
-    `recordings_bytes_max` may be 0."""
+    """Return the settings with the given `FLOW_LIMITS` changed.
+
+    Raises ValueError for an unknown name, or a value that is not a number of at least 1. `recordings_bytes_max` may be
+    0.
+    """
     changed: dict[str, float | int] = {}
     dead_letter_changes: dict[str, float | int] = {}
     for name, text in limits.items():

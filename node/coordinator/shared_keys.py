@@ -58,7 +58,7 @@ def _unscoped_keys(plan: ControlPlan, tenant: str) -> dict[_Pattern, str]:
 
 @lru_cache(maxsize=4096)
 def _pattern_of(text: str, tenant: str) -> _Pattern | None:
-    """Return None for a key that belongs to one execution."""
+    """Return the pattern of a key expression, or None if it is invalid or specific to one execution."""
     try:
         names = compile_expression(text).names
     except ExpressionError:

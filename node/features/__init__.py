@@ -51,13 +51,16 @@ class Feature:
     """
 
     def module(self, name: str) -> Mapping[str, Any]:
-        """What stands in a module of this feature. Empty where it has none of this name."""
+        """Return the namespace of one of the feature's modules, or an empty mapping if there is no such module."""
         module_path = f"{__name__}.{self.name}.{name}"
         return vars(import_module(module_path)) if find_spec(module_path) else {}
 
     def find_definitions(self, module: str, *kinds: type) -> list[Any]:
-        """Classes and objects of these kinds that a module of this feature makes itself, or has of its namesake in a
-        folder below."""
+        """Return the instances and subclasses of `kinds` in one of the feature's modules.
+
+        A class counts only if it is defined in that module, or imported from a module of the same name in a direct
+        subpackage.
+        """
 
         def is_own(path: str) -> bool:
             prefix = f"{__name__}.{self.name}."
@@ -100,7 +103,7 @@ def load() -> None:
 
 
 def merge_unique(kind: str, entries: Iterable[tuple[Feature, str, T]]) -> dict[str, T]:
-    """What features give, by name. Raises ValueError where two give different things the same name."""
+    """Merge the named items of several features. Raises `ValueError` if different items have the same name."""
     found: dict[str, tuple[Feature, T]] = {}
     for feature, name, item in entries:
         other, known = found.setdefault(name, (feature, item))
@@ -111,7 +114,7 @@ def merge_unique(kind: str, entries: Iterable[tuple[Feature, str, T]]) -> dict[s
 
 @cache
 def schema() -> Schema:
-    """What this version knows of the replicated state. Raises ValueError where two features clash."""
+    """Return the schema of the replicated state in this release. Raises `ValueError` if two features conflict."""
     from node.coordinator.run.commands import CORE
     from node.coordinator.state.commands import Command
     from node.coordinator.state.schema import Schema
@@ -127,9 +130,9 @@ def schema() -> Schema:
         (feature, command)
         for feature in features()
         for command in feature.find_definitions("state", Command)
-        if command.__struct_config__.tag is not None  # else others are made of it
+        if command.__struct_config__.tag is not None  # Base classes have no tag.
     ]
-    # Once each, also where a feature reads another's.
+    # Remove duplicates, because a feature may import the table of another.
     rows = merge_unique("table", [(feature, table.name, table) for feature, table in tables])
     known = merge_unique(
         "command tag", [(each, str(kind.__struct_config__.tag), kind) for each, kind in commands]
@@ -138,7 +141,7 @@ def schema() -> Schema:
 
 
 def leader_request_types() -> list[RequestType]:
-    """What any node may ask the leader."""
+    """Return the query and mutation types that any node can send to the leader."""
     from node.api.shared import queries as shared
     from node.cluster import package_cache
     from node.cluster.payloads import queries as payload_queries
@@ -157,7 +160,7 @@ def leader_request_types() -> list[RequestType]:
 
 
 def background_services() -> list[tuple[str, type[BackgroundService]]]:
-    """What works in the background of every node, with the name of its feature."""
+    """Return the background service classes that every node runs, each with the name of its feature."""
     from node.cluster.background import BackgroundService
 
     return [
@@ -168,7 +171,7 @@ def background_services() -> list[tuple[str, type[BackgroundService]]]:
 
 
 def metrics() -> list[MetricGroup]:
-    """The node's own, then those of features. Raises ValueError where two have the same name."""
+    """Return the node's metric groups, then those of the features. Raises `ValueError` for a duplicate name."""
     from node.telemetry.metrics import GROUPS, MetricGroup
 
     given = [(Feature("telemetry", ""), group) for group in GROUPS]

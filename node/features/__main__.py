@@ -1,5 +1,8 @@
-"""`python -m node.features`: a line for each, with its tables and their homes, its paths and its command.
-At the end a tag for a new command, which none has had."""
+"""Lists the features: `python -m node.features`.
+
+Each line shows a feature's tables with their homes, its API paths and its CLI command. The last line gives an unused
+tag for a new `Command`.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ _CLI: Final = Path(__file__).parents[2] / "cli"
 
 
 def _feature_row(feature: Feature) -> tuple[str, ...]:
-    """Paths without what follows the name of a thing."""
+    """Return the cells of a feature's row. API paths are cut off after their first resource name."""
     tables = [f"{table.name} ({table.home})" for table in feature.find_definitions("state", Table)]
     paths = dict.fromkeys(re.sub(r"^((?:/v1)?/[^/:]*).*", r"\1", route.path) for route in routes_of(feature))
     folders = feature.name.split(".")
@@ -28,7 +31,7 @@ def _feature_row(feature: Feature) -> tuple[str, ...]:
 
 
 def _next_command_tag() -> int:
-    """Behind all others: one that is missing among them may have been of a command that is gone."""
+    """Return the tag after the highest one. Gaps are not reused, because removed commands may have had them."""
     commands = [
         *CORE.commands,
         *(command for each in features() for command in each.find_definitions("state", Command)),

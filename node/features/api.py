@@ -1,4 +1,4 @@
-"""The API of one node: what all features answer, and the document that says so."""
+"""Assembles a node's API server and OpenAPI document from the routes of all features."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ from node.features import Feature, features, merge_unique
 
 
 class Api(ApiServer):
-    """Must be made inside a running loop. Raises ValueError where two features do not go together."""
+    """The API server with the routes of all features.
+
+    It must be created inside a running event loop. Raises `ValueError` if two features conflict.
+    """
 
     def __init__(self, node: ApiDependencies) -> None:
         table = routes()
@@ -28,7 +31,7 @@ class Api(ApiServer):
 
 
 def routes_of(feature: Feature) -> list[Route]:
-    """In the order in which they stand there. Raises ValueError for one that anybody might call."""
+    """Return a feature's routes in definition order. Raises `ValueError` if a route declares no permission."""
     found: list[Route] = feature.find_definitions("api", Route)
     for route in found:
         if not isinstance(route.permission, Permission):
@@ -38,7 +41,7 @@ def routes_of(feature: Feature) -> list[Route]:
 
 
 def routes() -> list[Route]:
-    """Of all features. Raises ValueError where two have the same one."""
+    """Return the routes of all features. Raises `ValueError` for a duplicate route, operation ID or body name."""
     given = [(feature, route) for feature in features() for route in routes_of(feature)]
     merge_unique(
         "route", [(feature, re.sub(r"\w+}", "…}", route.request), route) for feature, route in given]
@@ -51,7 +54,7 @@ def routes() -> list[Route]:
 
 
 def schemas() -> dict[str, Json]:
-    """What the document calls by a name. Raises ValueError where one name has two meanings."""
+    """Return the OpenAPI schemas by name. Raises `ValueError` if different schemas have the same name."""
     given = [(feature, feature.module("api").get("SCHEMAS", {})) for feature in features()]
     return merge_unique(
         "schema", [(feature, name, found[name]) for feature, found in given for name in found]
@@ -59,7 +62,7 @@ def schemas() -> dict[str, Json]:
 
 
 def tags() -> dict[str, str]:
-    """The document's headings, and what is said of them."""
+    """Return the OpenAPI tags with their descriptions."""
     given = [(feature, feature.module("api")) for feature in features()]
     found = [(feature, api["TAG"], api["TAG_ABOUT"]) for feature, api in given if "TAG_ABOUT" in api]
     return merge_unique("tag", found)

@@ -1,9 +1,12 @@
-"""Who the nodes are: the cluster's own certificate authority, certificates, and how a machine joins.
+"""Node identity: the cluster's certificate authority, node certificates, and the join protocol.
 
-Read `identity.py` first: what a node keeps on its disk, and in which order it gets there. `authority.py` signs,
-`contexts.py` makes TLS of it, `join_tokens.py` is what an operator carries to a new machine, `join_client.py` and
-`join_server.py` are the two ends of a join. docs/adr/0008-cluster-identity.md says why.
+Start with `identity.py`, which defines the files that a node stores and the order in which they are written.
+`authority.py` signs certificates, `tls_contexts.py` builds TLS contexts, and `manager.py` updates the identity of a
+running node. `join_tokens.py`, `join_client.py` and `join_server.py` implement joining.
+docs/adr/0008-cluster-identity.md explains the design.
 
-Not here: who counts as a member (node/coordinator/state/members.py), who may use the API (node/api/authentication.py).
-Rules: secrets are in no log line, no error text and no repr; whatever comes from outside has a bound.
+Membership is in node/coordinator/state/cluster/members.py, and API authentication is in
+node/api/auth/authentication.py.
+
+Secrets must never appear in logs, error messages or reprs. All external input must have a size limit.
 """

@@ -1,9 +1,9 @@
 """The cluster's certificate authority: one ECDSA P-256 key that signs the nodes' certificates.
 
-A node's certificate says two things: "this key is node X", and what it may be at most, as the subject alternative
-names `thaiyyal:node:X` and `thaiyyal:role:voter` (or `worker`; node_roles.py). The signer writes them itself and takes
-nothing from the request but the public key. There is one level and no revocation list: a removed node is refused by its
-id (`Mesh.refuse`).
+A certificate states the node's id and its highest permitted role (`node_roles.py`), as the subject alternative names
+`thaiyyal:node:X` and `thaiyyal:role:voter` or `thaiyyal:role:worker`. The signer sets these names, and takes only the
+public key from the request. There are no intermediate CAs and no revocation list. A removed node is rejected by its id
+(`Mesh.refuse`).
 """
 
 from __future__ import annotations
@@ -27,18 +27,15 @@ from node.identity.node_roles import NodeRole
 
 SAN_PREFIX: Final = "thaiyyal:node:"
 ROLE_PREFIX: Final = "thaiyyal:role:"
-PEM_BYTES_MAX: Final = 16 * 1024  # a P-256 certificate has about 800; room for other keys, not for a flood
-CERTIFICATE_DAYS: Final = (
-    30  # renewed after two thirds (renewal.py); a certificate never outlives its authority
-)
+PEM_BYTES_MAX: Final = 16 * 1024  # a P-256 certificate needs about 800; this allows for other key types
+CERTIFICATE_DAYS: Final = 30  # renewed after two thirds (renewal.py); capped at the CA's expiry
 AUTHORITY_DAYS: Final = 7300
-_NODE_ID_CHARS_MAX: Final = 64  # as in the hello of links
+_NODE_ID_CHARS_MAX: Final = 64  # the same limit as in the peer handshake
 _HOST_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?", re.ASCII)
 _NODE_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*\Z")
 _POD_NAME = re.compile(r"[^.]+\.([^.]+\.[^.]+\.svc(?:\.[^.]+)*)", re.ASCII)
-BACKDATE: Final = timedelta(
-    days=1
-)  # certificates begin this much earlier: another machine's clock may be behind
+# allows for machines whose clocks are behind
+BACKDATE: Final = timedelta(days=1)
 
 
 class AuthorityInvalid(ThaiyyalError):
@@ -49,13 +46,13 @@ class AuthorityInvalid(ThaiyyalError):
 
 
 class CsrInvalid(RequestInvalid):
-    """What asks for a certificate is not a request that can be signed."""
+    """A certificate signing request is invalid."""
 
     code = "csr_invalid"
 
 
 def check_node_id(node_id: str) -> str:
-    """The id itself. Raises RequestInvalid for one that does not fit into a certificate's name."""
+    """Return the id, or raise `RequestInvalid` if it cannot be used in a certificate."""
     if len(node_id) > _NODE_ID_CHARS_MAX or not _NODE_ID.match(node_id):
         raise RequestInvalid(
             f"{node_id[:_NODE_ID_CHARS_MAX]!r} is no node id: letters, digits, '.', '_' and '-', at most "
@@ -66,7 +63,7 @@ def check_node_id(node_id: str) -> str:
 
 
 class CertificateAuthority:
-    """Signs for one cluster. Holds the CA key; its repr shows nothing of it."""
+    """Signs the certificates of one cluster. It holds the CA key, which its repr does not reveal."""
 
     __slots__ = ("_certificate", "_key", "ca_cert")
 
@@ -77,7 +74,7 @@ class CertificateAuthority:
 
     @classmethod
     def create(cls, cluster_id: str, *, now: datetime | None = None) -> CertificateAuthority:
-        """A new authority with a new key for a new cluster."""
+        """Create a CA with a new key."""
         now = now or datetime.now(UTC)
         key = ec.generate_private_key(ec.SECP256R1())
         name = x509.Name(
@@ -103,7 +100,7 @@ class CertificateAuthority:
 
     @classmethod
     def from_pem(cls, ca_cert: bytes, ca_key: bytes) -> CertificateAuthority:
-        """The authority that was stored. Raises AuthorityInvalid."""
+        """Load a stored CA. Raises `AuthorityInvalid`."""
         try:
             certificate = read_certificate(ca_cert)
         except ValueError as error:
@@ -117,7 +114,7 @@ class CertificateAuthority:
         return cls(certificate, key)
 
     def key_pem(self) -> bytes:
-        """The secret of the cluster: for `store_ca_key`, and for a voter over mutual TLS. Nobody else."""
+        """Return the CA's private key. Pass it only to `store_ca_key`, or to a voter over mutual TLS."""
         return key_to_pem(self._key)
 
     def sign(
@@ -130,11 +127,10 @@ class CertificateAuthority:
         hosts: Sequence[str] = (),
         now: datetime | None = None,
     ) -> bytes:
-        """A certificate (PEM) for `node_id`, the key of the request, and a role, the lesser one unless told otherwise.
-        `hosts`: names and addresses that clients of its API call it by; they say nothing to other nodes.
-        Raises CsrInvalid, RequestInvalid.
+        """Issue a PEM certificate for the request's key, with the given node id and role.
 
-        Whether this node may have it is the caller's question: everything that is asked for here is signed.
+        `hosts` are the names and addresses that API clients use; other nodes ignore them. The caller must check
+        authorization, because this signs any valid request. Raises `CsrInvalid` or `RequestInvalid`.
         """
         check_node_id(node_id)
         public_key = read_csr(csr_pem)
@@ -156,7 +152,7 @@ class CertificateAuthority:
             )
             .add_extension(
                 node_names(node_id, role, hosts),
-                critical=True,  # the subject says nothing of the node, so the names must be understood
+                critical=True,  # the subject does not identify the node
             )
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(public_key), critical=False)
             .add_extension(
@@ -168,7 +164,7 @@ class CertificateAuthority:
 
 
 def node_names(node_id: str, role: NodeRole, hosts: Sequence[str] = ()) -> x509.SubjectAlternativeName:
-    """What a certificate says of a node."""
+    """Return the subject alternative names for a node's certificate."""
     names: list[x509.GeneralName] = [
         x509.UniformResourceIdentifier(name) for name in (SAN_PREFIX + node_id, ROLE_PREFIX + role)
     ]
@@ -183,14 +179,16 @@ def node_names(node_id: str, role: NodeRole, hosts: Sequence[str] = ()) -> x509.
 
 
 def service_of(host: str) -> str:
-    """The name that answers for all pods of a Kubernetes service, from that of one (POD.SERVICE.NAMESPACE.svc…); "" for
-    any other name. Only nodes that may vote are certified for it: they could sign it themselves."""
+    """Return the Kubernetes service name for a pod name (POD.SERVICE.NAMESPACE.svc…), or "" for any other name.
+
+    Only nodes with the voter role get it in their certificates, since they could sign it themselves anyway.
+    """
     pod = _POD_NAME.fullmatch(host)
     return pod[1] if pod else ""
 
 
 def lacks_service_name(certificate: x509.Certificate) -> bool:
-    """Was this node's certificate signed by a version that did not give voters the name of their service?"""
+    """Return whether a voter's certificate lacks its service name, which older versions did not add."""
     names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     hosts = names.get_values_for_type(x509.DNSName)
     is_voter = role_of(names.get_values_for_type(x509.UniformResourceIdentifier)) == "voter"
@@ -198,25 +196,27 @@ def lacks_service_name(certificate: x509.Certificate) -> bool:
 
 
 def hosts_of(*addresses: str) -> list[str]:
-    """What a node is called by, from its addresses (host:port): its own machine calls it by loopback, too."""
+    """Return the hosts for a node's certificate: loopback, and those of its host:port addresses."""
     hosts = ["localhost", "127.0.0.1", "::1"]
     for address in addresses:
         host = address.rpartition(":")[0].strip("[]")
-        if host and host not in (*hosts, "0.0.0.0", "::"):  # noqa: S104 - left out
+        if host and host not in (*hosts, "0.0.0.0", "::"):  # noqa: S104 - excluded, not bound
             hosts.append(host)
     return hosts
 
 
 def make_key_and_csr(node_id: str, role: NodeRole = "worker") -> tuple[bytes, bytes]:
-    """A new private key and a request for its certificate, both PEM. Raises RequestInvalid."""
+    """Return a new private key and a signing request for it, both as PEM. Raises `RequestInvalid`."""
     check_node_id(node_id)
     key = key_to_pem(ec.generate_private_key(ec.SECP256R1()))
     return key, make_csr(key, node_id, role)
 
 
 def make_csr(key_pem: bytes, node_id: str, role: NodeRole = "worker") -> bytes:
-    """A request (PEM) for a key that exists. The cluster's CA takes no name from it, another PKI has to. Raises
-    ValueError for an unreadable key."""
+    """Return a PEM signing request for an existing key. Raises `ValueError` if the key is unreadable.
+
+    The cluster's CA ignores the names in the request, but an external PKI needs them.
+    """
     request = (
         x509.CertificateSigningRequestBuilder()
         .subject_name(x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "Thaiyyal Node")]))
@@ -227,7 +227,7 @@ def make_csr(key_pem: bytes, node_id: str, role: NodeRole = "worker") -> bytes:
 
 
 def read_csr(csr_pem: bytes) -> ec.EllipticCurvePublicKey:
-    """The public key of a request whose sender holds the private one. Raises CsrInvalid."""
+    """Verify a signing request's signature and return its public key. Raises `CsrInvalid`."""
     try:
         request = x509.load_pem_x509_csr(_bounded(csr_pem))
         public_key = request.public_key()
@@ -240,7 +240,7 @@ def read_csr(csr_pem: bytes) -> ec.EllipticCurvePublicKey:
 
 
 def key_hash(csr_pem: bytes) -> bytes:
-    """SHA-256 of a request's public key: the same for every request that is made with this key. Raises CsrInvalid."""
+    """Return the SHA-256 of a request's public key, which is equal for all requests with it. Raises `CsrInvalid`."""
     return hashlib.sha256(
         read_csr(csr_pem).public_bytes(
             serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
@@ -249,12 +249,12 @@ def key_hash(csr_pem: bytes) -> bytes:
 
 
 def fingerprint(certificate_pem: bytes) -> bytes:
-    """SHA-256 of the certificate in DER. Raises ValueError when it is not exactly one certificate."""
+    """Return the SHA-256 of a certificate's DER form. Raises `ValueError` unless there is exactly one."""
     return read_certificate(certificate_pem).fingerprint(hashes.SHA256())
 
 
 def split_certificates(pem: bytes) -> list[bytes]:
-    """Each certificate of a PEM text by itself, in order. Raises ValueError when there is none."""
+    """Split a PEM text into its certificates, in order. Raises `ValueError` if there are none."""
     return [
         certificate.public_bytes(serialization.Encoding.PEM)
         for certificate in x509.load_pem_x509_certificates(_bounded(pem))
@@ -262,23 +262,23 @@ def split_certificates(pem: bytes) -> list[bytes]:
 
 
 def split_keys(pem: bytes) -> list[bytes]:
-    """Each private key of a PEM text by itself, unread."""
+    """Split a PEM text into its private keys, without parsing them."""
     end = b"-----END PRIVATE KEY-----\n"
     return [part + end for part in pem.split(end)[:-1]]
 
 
 @lru_cache(maxsize=16)  # a node reads its own every few seconds
 def read_certificate(pem: bytes) -> x509.Certificate:
-    """Exactly one certificate. Raises ValueError."""
+    """Parse exactly one PEM certificate. Raises `ValueError`."""
     found = x509.load_pem_x509_certificates(_bounded(pem))
     if len(found) != 1:
         raise ValueError(f"{len(found)} certificates where one belongs")
     return found[0]
 
 
-@lru_cache(maxsize=16)  # a node asks it of its own every few seconds
+@lru_cache(maxsize=16)  # a node checks its own every few seconds
 def is_issued_by(certificate: x509.Certificate, ca_cert: bytes) -> bool:
-    """Has this CA (PEM) signed it? Dates are not looked at."""
+    """Return whether the CA, given as PEM, signed the certificate. Validity dates are not checked."""
     try:
         certificate.verify_directly_issued_by(read_certificate(ca_cert))
     except (ValueError, TypeError, InvalidSignature):
@@ -287,7 +287,7 @@ def is_issued_by(certificate: x509.Certificate, ca_cert: bytes) -> bool:
 
 
 def read_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
-    """An unencrypted P-256 key. Raises ValueError; its text has nothing of the key."""
+    """Parse an unencrypted P-256 key. Raises a `ValueError` that reveals nothing about the key."""
     try:
         key = serialization.load_pem_private_key(_bounded(pem), password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
@@ -304,7 +304,7 @@ def key_to_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 
 def certificate_node_id(certificate: x509.Certificate) -> str | None:
-    """The node that a certificate names; None when it names none, or several."""
+    """Return the node id in a certificate, or None unless there is exactly one."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
@@ -313,13 +313,13 @@ def certificate_node_id(certificate: x509.Certificate) -> str | None:
 
 
 def single_node_id(uris: list[str]) -> str | None:
-    """The node id among a certificate's URIs; None when there is none, or more than one."""
+    """Return the node id among a certificate's URIs, or None unless there is exactly one."""
     ids = [uri.removeprefix(SAN_PREFIX) for uri in uris if uri.startswith(SAN_PREFIX)]
     return ids[0] if len(ids) == 1 and ids[0] else None
 
 
 def role_of(uris: list[str]) -> NodeRole:
-    """What a certificate lets a node be: the lesser role unless it names the other one, and only that."""
+    """Return `voter` if that is the only role among a certificate's URIs, and otherwise `worker`."""
     return (
         "voter"
         if [uri for uri in uris if uri.startswith(ROLE_PREFIX)] == [ROLE_PREFIX + "voter"]
@@ -340,7 +340,7 @@ def _bounded(pem: bytes) -> bytes:
 
 
 def key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
-    """Of a CA, or of who shows a certificate."""
+    """Return the key usage extension for a CA or for a leaf certificate."""
     return x509.KeyUsage(
         digital_signature=not signs_certificates,
         content_commitment=False,

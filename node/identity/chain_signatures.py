@@ -1,7 +1,7 @@
-"""Signed heads: a node says with its own key what the hash of a chain is at some record.
+"""Signs and verifies the heads of hash chains. A node uses its own key to attest a chain's hash at one record.
 
-The signature is ECDSA (P-256, SHA-256) over the canonical JSON text of the `Head`. With it goes the node's certificate,
-which the cluster's CA has signed, so the CA certificate is all that a reader needs.
+The signature is ECDSA (P-256, SHA-256) over the canonical JSON of the `HashChainHead`. The node's certificate is
+included, so a verifier needs only the cluster's CA certificate.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from node.identity.authority import certificate_node_id, read_certificate, read_
 from node.identity.identity import NodeIdentity
 
 AUDIT: Final = "audit"
-"""The chain of the audit log. That of an execution's history is `execution:ID`."""
+"""The name of the audit log's chain. The chain of an execution's history is named `execution:ID`."""
 FORMAT: Final = "thaiyyal-chain-1"
 
 
 class HashChainHead(Struct, frozen=True):
-    """Where a chain stands. Fields are signed in this order."""
+    """The state of a hash chain at one record. The fields are signed in this order."""
 
     format: str
     cluster: str
     chain: str
     number: int
-    """Of the last record that `hash` covers."""
+    """The number of the last record that `hash` covers."""
     hash: str
     node: str
     at: int
@@ -42,34 +42,34 @@ class HashChainHead(Struct, frozen=True):
 
 
 class SignedHead(Struct, frozen=True):
-    """A head with its proof."""
+    """A chain head, with a node's signature and certificate."""
 
     head: HashChainHead
     signature: str
-    """base64, DER"""
+    """The DER signature, in base64."""
     certificate: str
-    """PEM"""
+    """The signing node's certificate, as PEM."""
 
 
 class SignedHeadInvalid(Exception):
-    """The text says what is wrong with a seal."""
+    """A signed head failed verification."""
 
 
 _text_of: Final = msgspec.json.Encoder().encode
 
 
 class ChainSigner:
-    """Seals with one node's key. Make a new one when the node has a new certificate."""
+    """Signs chain heads with one node's key. Create a new signer when the node's certificate changes."""
 
     def __init__(self, *, node_id: str, cluster_id: str, certificate: bytes, key: bytes) -> None:
-        """`certificate` and `key`: PEM. Raises ValueError."""
+        """Create a signer from a PEM certificate and key. Raises `ValueError`."""
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._certificate = certificate.decode("ascii")
         self._key = read_key(key)
 
     def sign(self, chain: str, number: int, hash: bytes, *, wall: float) -> SignedHead:
-        """Takes some 50 µs."""
+        """Sign a chain's hash at record `number`. This takes about 50 µs."""
         at = int(wall * 1000)
         head = HashChainHead(FORMAT, self._cluster_id, chain, number, hash.hex(), self._node_id, at)
         signature = self._key.sign(_text_of(head), ec.ECDSA(SHA256()))
@@ -77,7 +77,7 @@ class ChainSigner:
 
 
 def signer_of(identity: NodeIdentity) -> ChainSigner:
-    """A node seals with the key of its certificate."""
+    """Return a signer that uses the node's certificate and key."""
     return ChainSigner(
         node_id=identity.node_id,
         cluster_id=identity.cluster_id,
@@ -87,7 +87,7 @@ def signer_of(identity: NodeIdentity) -> ChainSigner:
 
 
 def verify_signed_head(signed_head: SignedHead, authorities: Sequence[x509.Certificate]) -> None:
-    """Was this signed by a node of a cluster with one of these CA certificates? Raises SealInvalid."""
+    """Verify that a node with a certificate from one of these CAs signed the head. Raises `SignedHeadInvalid`."""
     head = signed_head.head
     try:
         certificate = read_certificate(signed_head.certificate.encode())
@@ -101,7 +101,7 @@ def verify_signed_head(signed_head: SignedHead, authorities: Sequence[x509.Certi
     if certificate_node_id(certificate) != head.node:
         raise SignedHeadInvalid(f"it names node {head.node!r}, and has the certificate of another one")
     try:
-        signed_at = datetime.fromtimestamp(head.at // 1000, UTC)  # certificates know whole seconds
+        signed_at = datetime.fromtimestamp(head.at // 1000, UTC)  # certificate dates have whole seconds
     except (ValueError, OverflowError, OSError):
         raise SignedHeadInvalid("its time is in no calendar") from None
     if not certificate.not_valid_before_utc <= signed_at <= certificate.not_valid_after_utc:

@@ -1,10 +1,10 @@
-"""Certificates of the operator's own PKI in the place of the cluster's CA: `--tls-cert`, `--tls-key`, `--tls-ca`.
+"""Uses certificates from the operator's PKI instead of the cluster's CA (`--tls-cert`, `--tls-key`, `--tls-ca`).
 
-A node's id is made with its data directory, so the certificate is asked for with `thaiyyal-node cert request`, which
-writes a key and a request that names the node and its role; the PKI has to keep both names. The CA must sign nodes of
-this cluster and nobody else: whoever has a certificate of it that names a node is taken for that node.
+A node's id is created with its data directory. `thaiyyal-node cert request` therefore writes a key and a signing
+request with the node's id and role, and the PKI must preserve both names. The CA must be dedicated to this cluster,
+because any certificate from it that names a node is accepted as that node.
 
-The files are looked at while the node runs: new ones count for new connections, and what does not fit is not taken.
+The files are watched while the node runs. Valid changes apply to new connections, and invalid ones are rejected.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from node.identity.tls_contexts import client_context, server_context
 log = logging.getLogger(__name__)
 
 POLL_INTERVAL_S: Final = 10.0
-"""How often the files are looked at for a change."""
+"""The interval at which the files are checked for changes."""
 
 
 class ExternalPkiInvalid(ThaiyyalError):
@@ -40,14 +40,14 @@ class ExternalPkiInvalid(ThaiyyalError):
 
 @dataclass(frozen=True, slots=True)
 class OwnPki:
-    """Where the operator keeps them, in PEM. `cert` may have intermediate certificates behind the node's own."""
+    """The paths of the operator's PEM files. `cert` may contain intermediates after the node's certificate."""
 
     cert: Path
     key: Path
     ca: Path
 
     def applied_to(self, identity: NodeIdentity) -> NodeIdentity:
-        """The same node with what the files hold now. Raises OwnPkiInvalid."""
+        """Return the identity with the files' current certificates and key. Raises `ExternalPkiInvalid`."""
         try:
             ca_cert, *others = split_certificates(_read(self.ca))
             node_cert, *intermediates = split_certificates(_read(self.cert))
@@ -70,12 +70,14 @@ class OwnPki:
         return own
 
     def modification_times(self) -> tuple[float, ...]:
-        """Changes when one of the files does."""
         return tuple(path.stat().st_mtime for path in (self.cert, self.key, self.ca))
 
 
 def write_request(directory: Path, node_id: str, role: NodeRole) -> tuple[Path, Path]:
-    """(key, request) as files for this node; an existing key is not overwritten. Raises FileExistsError, OSError."""
+    """Write a new key and signing request, and return their paths.
+
+    Raises `FileExistsError` instead of overwriting a key, or another `OSError`.
+    """
     key, csr = make_key_and_csr(node_id, role)
     key_path, csr_path = directory / "node.key", directory / "node.csr"
     descriptor = os.open(key_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -91,7 +93,7 @@ async def watch_pki_files(
     *,
     interval_s: Callable[[], float] = lambda: POLL_INTERVAL_S,
 ) -> None:
-    """Until cancelled: take what the operator puts there."""
+    """Reload the certificate files whenever they change, until cancelled."""
     seen = own.modification_times()
     while True:
         await asyncio.sleep(interval_s())
@@ -117,8 +119,10 @@ async def watch_pki_files(
 
 
 def _verify_by_handshake(identity: NodeIdentity) -> None:
-    """OpenSSL's own word on chain, dates and purposes, for both sides of a link. Raises ssl.SSLError (a ValueError in
-    its certificate form, always an OSError)."""
+    """Let OpenSSL verify the chain, dates and purposes for both sides, in an in-memory handshake.
+
+    Raises `ssl.SSLError`, which is always an `OSError`, and for certificate errors also a `ValueError`.
+    """
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = (
         client_context(identity).wrap_bio(to_client, to_server, server_side=False),

@@ -1,20 +1,20 @@
-"""What makes a node this node of this cluster, on its disk.
+"""Stores the identity of a node: its ids, certificates and keys.
 
-<data_dir>/security/           0700
-  cluster.json                 {"cluster_id", "node_id"}, and "own_pki": true where the CA is not the cluster's
-  ca.crt                       the cluster's certificate authority; while it is replaced, the other one after it
-  ca.key                       0600, only where the CA key is held; likewise
-  node.crt, node.key           this node's certificate; the key 0600
-  gossip.keys                  0600, one base64 key of 32 bytes a line, the sealing one first
+    <data_dir>/security/   0700
+      cluster.json         {"cluster_id", "node_id"}, and "own_pki": true with an external CA
+      ca.crt               the cluster's CA certificate, followed by the other one during a rotation
+      ca.key               0600, the matching CA keys, only on nodes that hold them
+      node.crt, node.key   this node's certificate, and its key (0600)
+      gossip.keys          0600, one base64 key of 32 bytes per line, the encryption key first
 
-The directory is there as a whole or not at all: it is written beside (`security.new`), synced, and renamed. A node
-that is killed while it founds or joins finds nothing or everything. Only `ca.key` comes later by itself, by the same
-way in small. A replacement (renewed certificate, rotated keys) moves the old directory to `security.old` first; when a
-crash falls between the two renames, the next load takes the old one back.
+    <data_dir>/security.joining/<node_id>.key   the key of an unfinished join (`join_client.py`)
 
-    security.joining/<node_id>.key     a key that asks for a certificate and has none yet (join_client.py)
+The directory is written as `security.new`, synced and renamed, so a node that is killed while it creates or joins a
+cluster finds all of it or nothing. Only `ca.key` is added later, also by an atomic rename. An update, such as a renewal
+or key rotation, first moves the old directory to `security.old`. After a crash between the two renames, the next load
+restores the old one.
 
-Everything here blocks (fsync) and expects the data directory's lock to be held.
+The functions block on fsync, and require the data directory's lock.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ _SECRET_FILES = ("ca.key", "node.key", "gossip.keys")
 
 
 class IdentityDamaged(ThaiyyalError):
-    """What the data directory holds of an identity is unreadable or does not fit together."""
+    """The stored identity is unreadable or inconsistent."""
 
     code = "identity_damaged"
     definite = True
@@ -73,7 +73,7 @@ class IdentityDamaged(ThaiyyalError):
 
 @dataclass(frozen=True, slots=True)
 class NodeIdentity:
-    """Who this node is, and what it needs to prove it. The repr shows no secret."""
+    """A node's ids and the credentials that prove them. The repr shows no secrets."""
 
     node_id: str
     cluster_id: str
@@ -81,18 +81,18 @@ class NodeIdentity:
     node_cert: bytes = field(repr=False)  # PEM
     node_key: bytes = field(repr=False)  # PEM
     gossip_keys: tuple[bytes, ...] = field(repr=False)
-    also_trusted: tuple[bytes, ...] = field(
-        default=(), repr=False
-    )  # CAs (PEM) beside `ca_cert`, while one is replaced
+    # PEM: additional CAs during a rotation
+    also_trusted: tuple[bytes, ...] = field(default=(), repr=False)
 
-    chain: bytes = field(
-        default=b"", repr=False
-    )  # PEM: certificates between the node's and the CA, of an own PKI
-    is_external: bool = False  # certificate, key and CA are of the operator's own PKI (own_pki.py)
+    # PEM: intermediate certificates of an external PKI
+    chain: bytes = field(default=b"", repr=False)
+    is_external: bool = False  # whether an external PKI issued the certificate (external_pki.py)
 
     def issuer(self) -> bytes:
-        """The CA (PEM) that signed the node's certificate. Raises ValueError when it is none that is trusted. With an
-        own PKI there may be others between, and OpenSSL has looked at them."""
+        """Return the trusted CA (PEM) that signed the node's certificate, or raise `ValueError`.
+
+        An external PKI may use intermediates, and OpenSSL has already verified that chain.
+        """
         if self.is_external:
             return self.ca_cert
         certificate = read_certificate(self.node_cert)
@@ -102,7 +102,7 @@ class NodeIdentity:
         raise ValueError("node.crt is not signed by ca.crt")
 
     def expires_at(self) -> datetime:
-        """When the node's certificate ends (aware, UTC)."""
+        """Return the expiry of the node's certificate as an aware UTC datetime."""
         return read_certificate(self.node_cert).not_valid_after_utc
 
 
@@ -113,9 +113,9 @@ class _ClusterFile(Struct, frozen=True, omit_defaults=True):
 
 
 def load_identity(data_dir: Path) -> NodeIdentity | None:
-    """The identity of this data directory; None when it has neither founded nor joined a cluster.
+    """Load the identity, or return None if this data directory has neither created nor joined a cluster.
 
-    Warns of secret files that others can read and of a certificate that ends soon. Raises IdentityDamaged.
+    Logs a warning if other users can read secret files, or the certificate expires soon. Raises `IdentityDamaged`.
     """
     directory = data_dir / "security"
     _finish_replacement(data_dir)
@@ -143,14 +143,14 @@ def load_identity(data_dir: Path) -> NodeIdentity | None:
             "from the cluster, move its data directory away and join again as a new node"
         ) from error
     if (data_dir / "security.joining").exists():
-        forget_pending_keys(data_dir)  # of a join that was killed just after it had succeeded
+        forget_pending_keys(data_dir)  # left by a join that was killed just after it succeeded
     _warn_of_open_files(directory)
     _warn_of_expiry(identity)
     return identity
 
 
 def check_identity(identity: NodeIdentity) -> None:
-    """All parts belong together: key, certificate, name and authority. Raises ValueError (dates are not looked at)."""
+    """Raise `ValueError` unless the key, certificate, node id and CA match. Validity dates are not checked."""
     for ca_cert in (identity.ca_cert, *identity.also_trusted):
         _certificate_of(ca_cert, "ca.crt")
     certificate = _certificate_of(identity.node_cert, "node.crt")
@@ -178,11 +178,11 @@ def bootstrap_cluster(
     certified: Callable[[NodeIdentity], NodeIdentity] | None = None,
     hosts: Sequence[str] = (),
 ) -> NodeIdentity:
-    """This node is the first of a new cluster: new CA, cluster id, gossip key, own certificate for so many days.
+    """Create the identity of a new cluster's first node: CA, cluster id, gossip key and a certificate for `days`.
 
-    `certified` puts certificates of another PKI in their place; then nobody has a CA key here.
-    Idempotent: where it was done, what is there is returned. Raises IdentityDamaged when the directory's identity is
-    damaged or another node's, RequestInvalid for an id that no certificate can carry.
+    `certified` substitutes certificates from an external PKI, and no CA key is then stored. If an identity already
+    exists, it is returned. Raises `IdentityDamaged` if it is damaged or belongs to another node, and `RequestInvalid`
+    for an id that cannot be used in a certificate.
     """
     check_node_id(node_id)
     existing = load_identity(data_dir)
@@ -216,7 +216,7 @@ def bootstrap_cluster(
 
 
 def store_identity(data_dir: Path, identity: NodeIdentity) -> None:
-    """Durable when it returns; replaces an earlier one and keeps a CA key that is held. Raises ValueError, OSError."""
+    """Replace the stored identity durably, retaining the keys of trusted CAs. Raises `ValueError` or `OSError`."""
     _finish_replacement(data_dir)
     held = data_dir / "security" / "ca.key"
     keys = split_keys(_read(held)) if held.exists() else []
@@ -226,12 +226,11 @@ def store_identity(data_dir: Path, identity: NodeIdentity) -> None:
 
 
 def store_ca_key(data_dir: Path, pem: bytes) -> None:
-    """Hold the key of a CA here from now on, beside those that are held. Raises AuthorityInvalid when it is none that
-    this node trusts."""
+    """Add a CA key to the stored ones. Raises `AuthorityInvalid` if it does not belong to a trusted CA."""
     directory = data_dir / "security"
     authorities = _authorities_of(_read(directory / "ca.crt"))
     if not any(_belong_together(ca_cert, pem) for ca_cert in authorities):
-        CertificateAuthority.from_pem(authorities[0], pem)  # says what is wrong with it
+        CertificateAuthority.from_pem(authorities[0], pem)  # raises the specific error
     held = _read(directory / "ca.key") if (directory / "ca.key").exists() else b""
     if pem in split_keys(held):
         return
@@ -243,8 +242,7 @@ def store_ca_key(data_dir: Path, pem: bytes) -> None:
 
 
 def load_ca_key(data_dir: Path, ca_cert: bytes | None = None) -> bytes | None:
-    """The key (PEM) of a CA, of the one that signs unless told otherwise; None when this node does not hold it. Raises
-    IdentityDamaged."""
+    """Return the PEM key of a CA, by default the signing one, or None if it is not here. Raises `IdentityDamaged`."""
     directory = data_dir / "security"
     _finish_replacement(data_dir)
     if not (directory / "ca.key").exists():
@@ -275,15 +273,15 @@ def _belong_together(ca_cert: bytes, key: bytes) -> bool:
 
 
 def pending_key(data_dir: Path, node_id: str) -> tuple[bytes, bytes]:
-    """Key and request (PEM) of a join that is not done yet: the same key each time, durable before it is used.
+    """Return the PEM key and signing request for an unfinished join. The key is stored before its first use.
 
-    A join that was granted but whose answer was lost is asked for again with the same key, and so can be granted again.
+    If the response to a successful join is lost, the retry uses the same key, so the cluster can admit it again.
     """
     check_node_id(node_id)
     directory = data_dir / "security.joining"
     path = directory / f"{node_id}.key"
     if path.exists():
-        with contextlib.suppress(ValueError):  # damaged: it asks with a new one
+        with contextlib.suppress(ValueError):  # a damaged key is replaced
             pem = key_to_pem(read_key(_read(path)))
             return pem, make_csr(pem, node_id)
         path.unlink()
@@ -298,14 +296,14 @@ def pending_key(data_dir: Path, node_id: str) -> tuple[bytes, bytes]:
 
 
 def forget_pending_keys(data_dir: Path) -> None:
-    """After the join: the key is in the identity now."""
+    """Delete the pending keys after a join, whose key is now part of the identity."""
     shutil.rmtree(data_dir / "security.joining", ignore_errors=True)
 
 
 def _store(data_dir: Path, identity: NodeIdentity, *, ca_key: bytes | None) -> None:
     check_identity(identity)
     fresh, final, old = (data_dir / name for name in ("security.new", "security", "security.old"))
-    if fresh.exists():  # of a start that was killed: never used
+    if fresh.exists():  # left unused by a killed process
         shutil.rmtree(fresh)
     make_directory(fresh)
     cluster = _ClusterFile(identity.cluster_id, identity.node_id, identity.is_external)
@@ -318,7 +316,7 @@ def _store(data_dir: Path, identity: NodeIdentity, *, ca_key: bytes | None) -> N
     }
     if ca_key is not None:
         contents["ca.key"] = ca_key
-    for other in final.iterdir() if final.exists() else ():  # what other parts keep beside the identity stays
+    for other in final.iterdir() if final.exists() else ():  # preserve the files of other components
         if other.name not in (*contents, "ca.key") and not other.name.endswith(".new"):
             contents[other.name] = _read(other)
     for name, content in contents.items():
@@ -333,7 +331,7 @@ def _store(data_dir: Path, identity: NodeIdentity, *, ca_key: bytes | None) -> N
 
 
 def _finish_replacement(data_dir: Path) -> None:
-    """After a crash within `_store`: the new directory counts if it was renamed, else the old one does."""
+    """Recover from a crash in `_store`. The new directory wins if it was renamed, and otherwise the old one."""
     final, old = data_dir / "security", data_dir / "security.old"
     if not old.exists():
         return
@@ -396,7 +394,7 @@ def _warn_of_expiry(identity: NodeIdentity) -> None:
 
 
 def _read(path: Path) -> bytes:
-    """Raises ValueError for a file that is too large to be one of ours, OSError."""
+    """Read a file. Raises `ValueError` if it is too large, or `OSError`."""
     with open(path, "rb") as file:
         content = file.read(PEM_BYTES_MAX + 1)
     if len(content) > PEM_BYTES_MAX:
@@ -405,7 +403,7 @@ def _read(path: Path) -> bytes:
 
 
 def write_new(path: Path, content: bytes) -> None:
-    """A file that only its owner may read from its first moment on; durable but for its name."""
+    """Create a file that only its owner can ever read, and sync it. The directory entry is not synced."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     with open(descriptor, "wb") as file:
         file.write(content)
@@ -414,13 +412,13 @@ def write_new(path: Path, content: bytes) -> None:
 
 
 def make_directory(path: Path) -> None:
-    """For its owner alone; durable."""
+    """Durably create a directory that only its owner can access."""
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     sync_directory(path.parent)
 
 
 def sync_directory(path: Path) -> None:
-    """The names in it are durable."""
+    """Make the directory's entries durable."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)

@@ -1,11 +1,11 @@
-"""A new node's side of a join: from a token and some addresses to a stored identity.
+"""The joining node's side of a join, which turns a token and some addresses into a stored identity.
 
-Two steps, each on a connection of its own. First the CA certificate is fetched from somebody who is not known yet, and
-nothing is said; it counts only if its SHA-256 is the token's. Then the same address is called again over TLS that this
-CA verifies, and only there the secret is spoken. An impostor between the two can stop the join, and learns nothing.
+A join uses two connections. The first fetches the CA certificate from the unverified peer and sends no secret. The
+certificate is accepted only if its SHA-256 matches the token. The second connection is verified against that CA, and
+carries the secret. A man in the middle can block the join, but learns nothing.
 
-A node that is killed at any moment starts its join again: its key is on the disk before the call (`pending_key`), and
-a cluster that has granted the join to this key before grants it again.
+A node that is killed at any point can repeat its join. Its key is stored before the request (`pending_key`), and a
+cluster that has admitted this key admits it again.
 """
 
 from __future__ import annotations
@@ -59,17 +59,13 @@ log = logging.getLogger(__name__)
 __all__ = ["ADVICE_S", "JoinRefused", "JoinRequest", "JoinResult", "join_cluster"]
 
 ADVICE_S: Final = 8.0
-"""A node that has not joined, or is not ready, for so long says why. A leader is mostly there within one second."""
+"""The time after which a node logs why it has not joined or is not ready. A leader usually exists within 1 s."""
 CLUSTER_PORT: Final = 7411
 ADDRESSES_MAX: Final = 64
 _STATUS_BYTES_MAX: Final = 4 << 20
 _HOST_PORT: Final = re.compile(r"[\w.:\[\]-]{1,253}:\d{1,5}", re.ASCII)
-_CALL_TIMEOUT_S: Final = (
-    25.0  # longer than the server takes (JOIN_TIMEOUT_S): its answer says more than our silence
-)
-_CONNECT_TIMEOUT_S: Final = (
-    5.0  # also of the call for the CA: one silent address must not use up the time of all
-)
+_CALL_TIMEOUT_S: Final = 25.0  # exceeds JOIN_TIMEOUT_S, as the server's error is more informative
+_CONNECT_TIMEOUT_S: Final = 5.0  # also limits the CA request, so one silent address cannot use all the time
 
 _RENEW = "make a new one with `thaiyyal-node token create` on a member"
 _ADVICE: Final = {
@@ -97,8 +93,11 @@ _NO_OWN_PKI: Final = (
 
 
 class JoinRefused(ThaiyyalError):
-    """The node has not joined. `reason` is a stable code; the text says what to do. `again`: the same start may succeed
-    later, when a member answers. `place`: the cluster port (HOST:PORT) that was probably meant, if one is known."""
+    """The node did not join. `reason` is a stable code, and the message says what to do.
+
+    `again` means that the same command may succeed later. `place` is the cluster port (HOST:PORT) that was probably
+    meant, if known.
+    """
 
     code = "join_refused"
     definite = True
@@ -113,14 +112,14 @@ class JoinRefused(ThaiyyalError):
 
 @dataclass(frozen=True, slots=True)
 class JoinResult:
-    """The identity is stored; `members` are (id, cluster address) as the cluster knew them."""
+    """The stored identity, and the (id, cluster address) of the members at the time of the join."""
 
     identity: NodeIdentity
     members: tuple[tuple[str, str], ...]
 
 
 class _TryAgain(Exception):
-    """This address did not help now. `is_final`: it will not later either, but another address may; `place` might."""
+    """Joining through one address failed. With `is_final`, only another address, such as `place`, can succeed."""
 
     def __init__(
         self,
@@ -151,16 +150,16 @@ async def join_cluster(
     rng: random.Random | None = None,
     certified: Callable[[NodeIdentity], NodeIdentity] | None = None,
 ) -> JoinResult:
-    """Join through any of `addresses` (HOST or HOST:PORT) and store the identity. Raises JoinRefused.
+    """Join through any of `addresses` (HOST or HOST:PORT), and store the identity. Raises `JoinRefused`.
 
-    What may pass (nobody answers, no leader, too many joins) is tried again until `timeout_s`; what the cluster refuses
-    is not. `node_id` must be durable before the call. `insecure`: plain HTTP, to loopback addresses only.
-    `certified` puts certificates of the operator's own PKI into the identity.
+    Transient failures (no response, no leader, too many joins) are retried until `timeout_s`, but rejections are not.
+    `node_id` must be stored durably before the call. `insecure` uses plain HTTP, and allows only loopback addresses.
+    `certified` adds certificates from an external PKI to the identity.
     """
     loop = asyncio.get_running_loop()
     started_at, has_warned = loop.time(), False
     deadline = started_at + timeout_s
-    rng = rng or random.Random()  # noqa: S311 - of delays
+    rng = rng or random.Random()  # noqa: S311 - retry jitter
     targets = _targets(addresses, default_port, insecure=insecure)
     if request.node_id != node_id:
         raise ValueError(f"the request is of node {request.node_id}, the join of {node_id}")
@@ -182,7 +181,7 @@ async def join_cluster(
                     response = await _try_address(target, token, call, insecure=insecure)
             except _TryAgain as failure:
                 failures[target] = failure
-            except TimeoutError:  # our time is up: what an address said before tells more
+            except TimeoutError:  # overall timeout; an earlier error is more informative
                 failures.setdefault(target, _TryAgain("unreachable", "it gives no answer"))
             else:
                 return await _store_response(
@@ -217,7 +216,7 @@ async def join_cluster(
 
 
 async def _try_address(target: str, token: JoinToken, call: JoinCall, *, insecure: bool) -> JoinResponse:
-    """One try with one address. Raises _TryAgain; JoinRefused when the cluster has said no."""
+    """Try to join through one address. Raises `_TryAgain`, or `JoinRefused` if the cluster rejects the node."""
     try:
         ca_cert = await _fetch_ca(target, token, insecure=insecure)
         return await _call(target, ca_cert, call, insecure=insecure)
@@ -258,7 +257,10 @@ async def _fetch_ca(target: str, token: JoinToken, *, insecure: bool) -> bytes:
 
 
 async def _not_a_cluster_port(target: str, *, insecure: bool) -> _TryAgain:
-    """What is there instead: most likely a node's API, which says where its cluster port is. It gets no join token."""
+    """Diagnose an address that is not a cluster port, without sending it the join token.
+
+    It is most likely a node's API, which can report its cluster port.
+    """
     place = ""
     text = "it is not the cluster port of a node (`thaiyyal-node members` shows it as ADDRESS)"
     if insecure:
@@ -285,9 +287,10 @@ async def _not_a_cluster_port(target: str, *, insecure: bool) -> _TryAgain:
 
 
 async def _probe_api(target: str, *, plain: bool) -> str | None:
-    """None when it is no API of a node; else the cluster port that it tells, "" for one that wants a login first.
+    """Return the cluster port that a node's API reports, "" if it needs a login, or None if it is no such API.
 
-    Nodes that this user runs on this machine are logged in to, as by every command."""
+    Like every command, this logs in automatically to nodes that the same user runs on this machine.
+    """
     access = find_local_access(f"http://{target}") if plain else None
     headers = {}
     if access is not None and access.url.startswith("http://"):
@@ -335,7 +338,7 @@ async def _call(target: str, ca_cert: bytes, call: JoinCall, *, insecure: bool) 
         problem = JoinProblem(code="witness_too_early", message=WITNESS_TOO_EARLY)
     advice = _ADVICE.get(problem.code)
     message = f"{target} refuses the join: {problem.message}"
-    if advice:  # the cluster's own is left out
+    if advice:  # replaces the server's advice
         message = f"{message.partition(';')[0]}; {advice}"
     raise JoinRefused(message, reason=problem.code)
 
@@ -424,7 +427,7 @@ def _final_error(failures: dict[str, _TryAgain], timeout_s: float) -> JoinRefuse
 
 
 def _describe_failures(failures: dict[str, _TryAgain]) -> str:
-    """With a full stop."""
+    """Describe the failure of each address, ending with punctuation."""
     tried = "; ".join(f"{target}: {failure}" for target, failure in failures.items())
     return tried if tried.endswith((".", "?")) else f"{tried}."
 

@@ -1,7 +1,7 @@
-"""What the two ends of a join say to each other, in msgpack. Unknown fields are ignored: versions may differ.
+"""The msgpack messages of the join protocol. Unknown fields are ignored, because versions may differ.
 
 GET  /cluster/ca      -> the CA certificate, PEM
-POST /cluster/join    JoinCall -> JoinAnswer, or JoinProblem with an HTTP status of 400 and more
+POST /cluster/join    JoinCall -> JoinResponse, or JoinProblem with an HTTP status of 400 or above
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ CA_PATH: Final = "/cluster/ca"
 JOIN_PATH: Final = "/cluster/join"
 CALL_BYTES_MAX: Final = 64 * 1024  # a request for a certificate and a member's few fields
 RESPONSE_BYTES_MAX: Final = 1024 * 1024
-MEMBERS_MAX: Final = 1000  # addresses in an answer: the rest is learnt by gossip
+MEMBERS_MAX: Final = 1000  # addresses per response; gossip supplies the rest
 PROTOCOL: Final = 1  # the version that voters and workers speak
 WITNESS_PROTOCOL: Final = 2
-"""The only one that a witness speaks, so that a node which would take it for a voter refuses it."""
+"""The only protocol version that a witness offers, so that nodes that would mistake it for a voter reject it."""
 WITNESS_TOO_EARLY: Final = (
     "a witness joins only when all members are of release 0.21 or newer: older ones would take it for a voter, and "
     "give it keys and the lead. Upgrade or remove them (`thaiyyal-node members` shows the versions), and start it "
@@ -27,7 +27,7 @@ WITNESS_TOO_EARLY: Final = (
 
 
 class JoinRequest(Struct, frozen=True, kw_only=True):
-    """What a new node says of itself. It speaks the protocol versions `protocol_min` to `protocol`."""
+    """A joining node's description of itself. It supports the protocol versions `protocol_min` to `protocol`."""
 
     node_id: str
     address: str  # host:port where other nodes reach its cluster port
@@ -39,11 +39,11 @@ class JoinRequest(Struct, frozen=True, kw_only=True):
     slots: int = 0
     queues: list[str] | None = None  # None: every queue
     labels: dict[str, str] = {}
-    level: int = 1  # the highest feature level that it speaks
+    level: int = 1  # the highest feature level that it supports
 
 
 class JoinCall(Struct, frozen=True, kw_only=True):
-    """The repr is without the secret."""
+    """The body of a join request. The repr omits the secret."""
 
     secret: bytes
     csr: bytes  # PEM
@@ -54,7 +54,7 @@ class JoinCall(Struct, frozen=True, kw_only=True):
 
 
 class JoinResponse(Struct, frozen=True, kw_only=True):
-    """The repr is without the keys."""
+    """The response to a successful join. The repr omits the keys."""
 
     node_cert: bytes  # PEM
     ca_cert: bytes  # PEM
@@ -68,7 +68,7 @@ class JoinResponse(Struct, frozen=True, kw_only=True):
 
 
 class JoinProblem(Struct, frozen=True, kw_only=True):
-    """`again`: the same call may succeed a moment later."""
+    """The response to a failed join. `again` means that a retry may succeed."""
 
     code: str
     message: str
@@ -77,10 +77,10 @@ class JoinProblem(Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class JoinAdmission:
-    """What the leader decides on.
+    """The data with which the leader decides whether to admit a node.
 
-    `key_hash` stands for the key that the certificate will be for. An admission that was granted is granted again to
-    the same (token, node id, key) while the token has not expired, even when its uses are spent: its answer was lost.
+    `key_hash` identifies the key to be certified. In case a response is lost, the same (token, node id, key) is
+    admitted again until the token expires, even if it has no uses left.
     """
 
     token_hash: bytes

@@ -1,11 +1,11 @@
-"""The cluster's side of a join: two HTTP handlers of the cluster port, on every node.
+"""The cluster's side of a join: two HTTP handlers on every node's cluster port.
 
-The order in a join is: form and bounds, then the leader's word (`admit`: the token is used up and the member recorded
-in one command), then the signature. A join that dies between the two is repeated by the new node with the same key and
-admitted again; a signature is never made for a node that was not admitted.
+A join is validated, then admitted by the leader, which consumes the token and records the member in one command, and
+then signed. If it fails before signing, the new node retries with the same key and is admitted again. A certificate is
+never signed for a node that was not admitted.
 
-Bounds: bytes and seconds of a call, joins at once, and refused attempts per address. Attempts that succeed, or fail for
-want of a leader, do not count, so that a hundred machines behind one address can join together.
+Limits apply to a request's size and duration, to concurrent joins, and to rejected attempts per address. Attempts that
+succeed or find no leader do not count, so a hundred machines behind one address can join together.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ Admit = Callable[[JoinAdmission], Awaitable[None]]
 Sign = Callable[[bytes, str], Awaitable[bytes]]
 Members = Callable[[], list[tuple[str, str]]]
 
-JOIN_TIMEOUT_S: Final = 20.0  # a change of leader fits in
+JOIN_TIMEOUT_S: Final = 20.0  # long enough for a leader change
 _ADDRESS_CHARS_MAX: Final = 300
 _TEXT_CHARS_MAX: Final = 256
 _QUEUES_MAX: Final = 256
@@ -59,10 +59,10 @@ _LABELS_MAX: Final = 64
 
 
 class JoinRateLimiter:
-    """Join attempts that each address may still make: `per_s`, saved up for one second. Pure; time is an argument.
+    """A token bucket per address, which allows `per_s` join attempts per second and a burst of one second.
 
-    The owner of the counters. `addresses_max` are remembered, the one heard longest ago is dropped: that address may
-    then begin anew, which costs us nothing but work.
+    Time is passed in. Beyond `addresses_max`, the least recently seen address is dropped and starts afresh, which only
+    costs some work.
     """
 
     __slots__ = ("_buckets", "_per_s", "addresses_max")
@@ -70,10 +70,10 @@ class JoinRateLimiter:
     def __init__(self, per_s: float = 5.0, *, addresses_max: int = 4096) -> None:
         self._per_s = per_s
         self.addresses_max = addresses_max
-        self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()  # attempts left, as of
+        self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()  # (attempts left, time)
 
     def take(self, address: str, now: float) -> float:
-        """0 and the attempt is counted, or the seconds until there is one."""
+        """Count an attempt and return 0, or return the seconds until one is allowed."""
         left = self._left(address, now)
         if left < 1.0:
             return (1.0 - left) / self._per_s
@@ -81,7 +81,7 @@ class JoinRateLimiter:
         return 0.0
 
     def refund(self, address: str, now: float) -> None:
-        """The attempt was a good one."""
+        """Undo the counting of a legitimate attempt."""
         self._set(address, min(self._capacity, self._left(address, now) + 1.0), now)
 
     def __len__(self) -> int:
@@ -103,7 +103,7 @@ class JoinRateLimiter:
 
 
 class JoinServer:
-    """`mesh.add_route("GET", CA_PATH, server.handle_ca)`, `mesh.add_route("POST", JOIN_PATH, server.handle_join)`."""
+    """Serves joins. Register `handle_ca` for GET `CA_PATH`, and `handle_join` for POST `JOIN_PATH`, on the mesh."""
 
     def __init__(
         self,
@@ -116,9 +116,14 @@ class JoinServer:
         joins_max: int = 64,
         protocol: tuple[int, int] = (1, WITNESS_PROTOCOL),
     ) -> None:
-        """`identity`: of this node, as it is now. `admit` goes to the leader and raises ThaiyyalError; `sign` gives a
-        certificate (PEM) for (CSR, node id); `members` are (id, cluster address). `protocol`: the lowest and highest
-        version that this cluster speaks."""
+        """Create the server.
+
+        - `identity` returns this node's current identity.
+        - `admit` calls the leader, and may raise `ThaiyyalError`.
+        - `sign` returns a PEM certificate for (CSR, node id).
+        - `members` returns (id, cluster address) pairs.
+        - `protocol` is the lowest and highest version that the cluster supports.
+        """
         self._identity = identity
         self._admit = admit
         self._sign = sign
@@ -126,12 +131,12 @@ class JoinServer:
         self._limit = JoinRateLimiter(attempts_per_s)
         self._joins_max = joins_max
         self.on_refused: Callable[[str, str], None] = _ignore_refusal
-        """Called with the address and the code of each refusal that is for good: the audit log has them."""
+        """Called with the address and code of each permanent rejection, for the audit log."""
         self._joins = 0
         self._protocol = protocol
 
     async def handle_ca(self, request: web.Request) -> web.Response:
-        """The CA certificate. Whoever asks compares its fingerprint with the token's."""
+        """Serve the CA certificate, which the client checks against its token's fingerprint."""
         return web.Response(body=self._identity().ca_cert, content_type="application/x-pem-file")
 
     async def handle_join(self, request: web.Request) -> web.Response:
@@ -158,7 +163,7 @@ class JoinServer:
         return web.Response(body=msgspec.msgpack.encode(response), content_type="application/msgpack")
 
     def _check_transport(self, request: web.Request, address: str) -> None:
-        """Without TLS (--insecure) secrets stay on this machine."""
+        """Allow joins without TLS (`--insecure`) only over loopback, so that secrets stay on this machine."""
         if not request.secure and not is_loopback(address):
             raise RequestInvalid(
                 "a join without TLS is possible on loopback only", code="tls_required", status=403
@@ -207,9 +212,8 @@ class JoinServer:
     async def _signed(self, call: JoinCall) -> bytes:
         try:
             return await self._sign(call.csr, call.request.node_id)
-        except (
-            NotFound
-        ) as error:  # a leader that came to office in between, and has not applied the admission yet
+        # a new leader has not applied the admission yet
+        except NotFound as error:
             raise Unavailable(f"the signer does not know of the admission yet ({error.message})") from error
 
     def _check(self, request: JoinRequest) -> None:
@@ -277,16 +281,16 @@ class JoinServer:
 
 
 def _ignore_refusal(address: str, code: str) -> None:
-    """There is no audit log yet."""
+    """Do nothing. This is the default until the audit log is connected."""
 
 
 def _is_transient(error: ThaiyyalError) -> bool:
-    """The same call may succeed a moment later."""
+    """Return whether a retry may succeed."""
     return isinstance(error, NotLeader | Unavailable | Overloaded | OutcomeUnknown)
 
 
 def is_loopback(host: str) -> bool:
-    """Whether an address is this machine's own. A name other than `localhost` is not resolved: False."""
+    """Return whether the host is a loopback address or `localhost`. Other names are not resolved."""
     if host == "localhost":
         return True
     try:

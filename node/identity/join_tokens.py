@@ -1,8 +1,8 @@
-"""Join tokens: what an operator carries from the cluster to a new machine.
+"""Join tokens, which an operator copies from the cluster to a new machine.
 
-A token has two halves. The fingerprint of the cluster's CA lets the new node know the cluster before it says anything
-secret; the secret lets the cluster know that somebody with the right to do so has sent the node. The cluster keeps
-only the secret's SHA-256: the secret has at least 128 random bits, so there is nothing to guess from the hash.
+A token has two parts. The CA fingerprint lets the new node authenticate the cluster before it sends any secret. The
+secret proves to the cluster that the join is authorized. The cluster stores only the secret's SHA-256, which is safe
+because the secret has at least 128 random bits.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ _TEXT_CHARS_MAX: Final = 512
 
 
 class TokenInvalid(RequestInvalid):
-    """The text is no join token; the error says where it differs, never what it is."""
+    """The text is not a valid join token. The message names the faulty part, but never quotes it."""
 
     code = "token_invalid"
 
 
 @dataclass(frozen=True, slots=True)
 class JoinToken:
-    """`text` is the form that people copy. The secret is in no repr."""
+    """A join token. `text` is the form that people copy, and the repr omits the secret."""
 
     ca_fingerprint: bytes
     secret: bytes = field(repr=False)
@@ -47,7 +47,7 @@ class JoinToken:
 
 
 def parse(text: str) -> JoinToken:
-    """The token of a text as `text` gives it; case and surrounding white space do not matter. Raises TokenInvalid."""
+    """Parse a join token, ignoring case and surrounding whitespace. Raises `TokenInvalid`."""
     text = text.strip().lower()
     if not text:
         raise TokenInvalid("the join token is empty; `thaiyyal-node token create` on a member makes one")
@@ -66,7 +66,7 @@ def parse(text: str) -> JoinToken:
 
 
 def secret_hash(secret: bytes) -> bytes:
-    """What the cluster keeps of a secret."""
+    """Return the hash that the cluster stores instead of the secret."""
     return hashlib.sha256(secret).digest()
 
 
@@ -75,7 +75,7 @@ def _to_text(value: bytes) -> str:
 
 
 def _from_text(text: str) -> bytes | None:
-    """None for what `_to_text` never gives."""
+    """Decode the text, or return None if `_to_text` could not have produced it."""
     try:
         value = base64.b32decode(text.upper() + "=" * (-len(text) % 8))
     except (binascii.Error, ValueError):

@@ -1,7 +1,7 @@
-"""Who this node is while it runs, and how that changes under links that stay.
+"""Holds the identity of a running node, and updates it without dropping connections.
 
-A renewed certificate, another CA or another gossip key is on the disk first, and then counts for new connections; what
-is connected stays so. The server's side of TLS is one context for ever, whose handshakes are handed to the newest one.
+A new certificate, CA or gossip key is stored on disk first, and then applies to new connections. The server uses one
+permanent TLS context, which passes each handshake to the newest one.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ OnChange = Callable[[NodeIdentity, NodeIdentity], None]
 
 
 class IdentityManager:
-    """Owner of the node's identity, in memory and on its disk."""
+    """Manages the node's identity in memory and on disk."""
 
     def __init__(self, data_dir: Path, identity: NodeIdentity, *, tls: bool = True) -> None:
-        """`tls`: off with --insecure; then there are no contexts."""
+        """Create the manager. With `tls` off (`--insecure`), there are no TLS contexts."""
         self.data_dir = data_dir
         self.identity = identity
         self.server_tls: ssl.SSLContext | None = None
@@ -39,8 +39,10 @@ class IdentityManager:
         self._listeners.append(listener)
 
     async def change(self, to: Callable[[NodeIdentity], NodeIdentity]) -> None:
-        """Replace the identity by what `to` makes of the present one. Raises ValueError when its parts do not belong
-        together, OSError; then nothing has changed."""
+        """Replace the identity with `to(identity)`.
+
+        Raises `ValueError` if the result is inconsistent, or `OSError`. Nothing has changed in either case.
+        """
         async with self._replacing:
             before, now = self.identity, to(self.identity)
             if now == before:
@@ -54,11 +56,11 @@ class IdentityManager:
             listener(before, now)
 
     async def save_ca_key(self, key: bytes) -> None:
-        """On the disk, beside the identity. Raises AuthorityInvalid, OSError."""
+        """Store a CA key with the identity. Raises `AuthorityInvalid` or `OSError`."""
         async with self._replacing:
             await asyncio.to_thread(store_ca_key, self.data_dir, key)
 
     def _select_context(self, connection: ssl.SSLObject, name: str | None, context: ssl.SSLContext) -> None:
-        """Called by OpenSSL for each incoming handshake, with or without a server's name in it."""
+        """Switch an incoming handshake to the newest context. OpenSSL calls this with or without SNI."""
         if self._newest_server_tls is not None:
             connection.context = self._newest_server_tls

@@ -1,8 +1,11 @@
-"""Master keys: what data keys and secrets are sealed under. They are on no disk of the cluster but where its operator
-put them, and in the memory of nodes; never in the log, in a snapshot, a backup, or a runner.
+"""Master keys, which encrypt the data keys and secrets.
 
-One text format for a file, an environment variable and the output of a command: a key a line (32 bytes in base64), the
-current one first, `#` begins a comment. Older keys follow it until `thaiyyal-node encryption rewrap` has been run.
+They exist only where the operator put them and in the memory of nodes. They are never in the log, a snapshot, a backup
+or a runner.
+
+A file, an environment variable and a command's output all use one format: one key per line (32 bytes in base64), with
+the current one first. `#` starts a comment. Older keys must stay listed until `thaiyyal-node encryption rewrap` has
+run.
 """
 
 from __future__ import annotations
@@ -29,16 +32,16 @@ _NONCE_BYTES: Final = 12
 
 
 class MasterKeyInvalid(Exception):
-    """Keys cannot be had, or do not fit; the text says why and shows nothing of them."""
+    """The master keys cannot be loaded or do not match the data. The message reveals no key material."""
 
 
 def new_key_text(random: bytes) -> str:
-    """A line of the format, of 32 random bytes."""
+    """Format 32 random bytes as one line of a master key file."""
     return base64.b64encode(random).decode()
 
 
 class MasterKeys:
-    """The keys of a node; the first one seals."""
+    """The master keys of a node. The first one is used for encryption."""
 
     def __init__(self, keys: list[bytes]) -> None:
         self._keys = {hashlib.sha256(b"thaiyyal master key" + key).digest()[:ID_BYTES]: key for key in keys}
@@ -48,16 +51,16 @@ class MasterKeys:
         return f"MasterKeys({', '.join(self.ids())})"
 
     def ids(self) -> list[str]:
-        """What people call them by; says nothing about the keys."""
+        """Return the keys' ids, which are safe to display."""
         return [id.hex() for id in self._keys]
 
     def wrap(self, name: str, secret: bytes, nonce: bytes) -> bytes:
-        """Sealed under the current key, for this name alone; `nonce`: 12 random bytes."""
+        """Encrypt a secret with the current key, bound to `name`. `nonce` must be 12 random bytes."""
         ciphertext = AESGCM(self._keys[self.current]).encrypt(nonce, secret, name.encode())
         return self.current + nonce + ciphertext
 
     def unwrap(self, name: str, wrapped: bytes) -> bytes:
-        """Raises MasterKeyInvalid."""
+        """Decrypt a secret that was wrapped for `name`. Raises `MasterKeyInvalid`."""
         id, nonce = wrapped[:ID_BYTES], wrapped[ID_BYTES : ID_BYTES + _NONCE_BYTES]
         key = self._keys.get(id)
         if key is None:
@@ -71,12 +74,12 @@ class MasterKeys:
             raise MasterKeyInvalid("what is stored was damaged or changed") from None
 
     def is_current(self, wrapped: bytes) -> bool:
-        """Is it sealed under the key that seals now?"""
+        """Return whether the value is encrypted with the current key."""
         return wrapped.startswith(self.current)
 
 
 def parse_keys(text: str) -> MasterKeys:
-    """Raises MasterKeyInvalid with the line."""
+    """Parse master keys. Raises `MasterKeyInvalid`, with the number of an invalid line."""
     keys: list[bytes] = []
     for number, line in enumerate(text.splitlines(), start=1):
         line = line.partition("#")[0].strip()
@@ -101,7 +104,7 @@ def parse_keys(text: str) -> MasterKeys:
 def read_master_keys(
     *, file: Path | None, command: str | None, environment: Mapping[str, str]
 ) -> MasterKeys | None:
-    """From the one place that is given; None when there is none. Raises MasterKeyInvalid. Blocks."""
+    """Load the keys from the one configured source, or return None. Blocks, and raises `MasterKeyInvalid`."""
     given = [
         name
         for name, is_set in (
@@ -136,7 +139,7 @@ def _text_of_file(path: Path) -> str:
 
 
 def _text_of_command(command: str) -> str:
-    """What a command prints: the way to a key service. Run without a shell."""
+    """Run a command without a shell and return its output. This is how an external key service is used."""
     try:
         done = subprocess.run(  # noqa: S603 - the operator's own command
             shlex.split(command),

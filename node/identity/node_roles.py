@@ -1,12 +1,12 @@
-"""What a node may say to another one, by the role in its certificate. One table; what is not in it is refused.
+"""The table of messages that each node role may send. The role comes from the node's certificate.
 
-    link.<class>     who may have a link of this class (every raft message comes by a raft link)
-    task.<message>   who may send this message on a task link (node/worker/session.py)
-    call.<method>    who may ask this of another node (node/links/calls.py); a whole family as `call.engine.*`
+    link.<class>     may open a connection of this traffic class; all Raft messages use `link.raft`
+    task.<message>   may send this message on a task connection (node/worker/task_protocol.py)
+    call.<method>    may call this RPC method (node/peers/rpc.py); `call.engine.*` covers a family
 
-A worker holds no copy of the state: it may not vote, lead, read the log or the history, or be given the CA's key. It
-serves the API like any node, so it may pass on what its clients ask. Without TLS (`--insecure`, loopback only) nobody's
-role is known, and nothing is checked.
+Anything that is not listed is rejected. A worker has no replica, so it may not vote, lead, read the log or the history,
+or receive the CA key. It serves the API like any node, so it may forward its clients' requests. Without TLS
+(`--insecure`, loopback only), roles are unknown and nothing is checked.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "link.raft": _VOTER,
     "link.task": _ANY,
     "link.api": _ANY,
-    # of a leader
+    # sent by the leader
     "task.Lead": _VOTER,
     "task.Welcome": _VOTER,
     "task.Refusal": _VOTER,
@@ -38,12 +38,12 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "task.HeartbeatTakenFar": _VOTER,
     "call.triggers.hold": _VOTER,
     "call.triggers.peek": _VOTER,
-    # of whoever runs tasks
+    # sent by any node that runs tasks
     "task.Report": _ANY,
     "task.Outcomes": _ANY,
     "task.Heartbeat": _ANY,
     "task.TaskHeartbeats": _ANY,
-    # between copies of the state
+    # between replicas
     "call.join.ca_key": _VOTER,
     "call.history.page": _VOTER,
     "call.history.record": _VOTER,
@@ -65,17 +65,17 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.packages.follow": _VOTER,
     "call.packages.machine": _VOTER,
     "call.packages.machines": _VOTER,
-    # of a node that lets another one join, which any node may be asked to
+    # sent by the node that handles a join, which can be any node
     "call.join.admit": _ANY,
     "call.join.admit_witness": _ANY,
     "call.join.sign": _ANY,
-    # of its own leader, for itself
+    # a node's own trust data and certificate, from the leader
     "call.trust.follow": _ANY,
     "call.trust.renew": _ANY,
-    # how far the other regions are from there
+    # latencies between regions
     "call.node.distances": _VOTER,
-    # what the API of any node passes on for its clients, whose permission it has checked; each question says itself
-    # whether it is for voters only (node/cluster/questions.py)
+    # Client requests that any node's API forwards after authorizing them. Each query declares whether it is restricted
+    # to voters (node/cluster/rpc/queries.py).
     "call.engine.*": _ANY,
     "call.admin.*": _ANY,
     "call.analytics.place": _ANY,
@@ -83,12 +83,12 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.analytics.ask": _ANY,
     "call.analytics.standing": _ANY,
     "call.analytics.follow_logs": _ANY,
-    # of those what would let somebody else in, or everything out: a worker's word is not enough
+    # Requests that could admit a node or export all data are not accepted from workers.
     "call.admin.create_token": _VOTER,
     "call.admin.replace_trust": _VOTER,
     "call.admin.backup": _VOTER,
-    "call.access.create": _VOTER,  # an admin's token would outlive the worker, and let in a voter
-    # for the own runners, and for payloads of clients
+    "call.access.create": _VOTER,  # an admin token would outlive the worker, and could admit a voter
+    # for a node's own runners, and for clients' payloads
     "call.plan": _ANY,
     "call.payloads.pin": _ANY,
     "call.payloads.stored": _ANY,
@@ -119,18 +119,18 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
 
 
 def rule_of(what: str) -> str | None:
-    """The row of the table that is about this; None: there is none, and nobody may."""
+    """Return the key of the matching row in `MAY_SEND`, or None if no role may send this."""
     family = what.rpartition(".")[0] + ".*"
     return what if what in MAY_SEND else family if family in MAY_SEND else None
 
 
 def may_send(role: NodeRole | None, what: str) -> bool:
-    """Whether a node of this role may. None: without TLS, where whoever reaches the port may speak for any node."""
+    """Return whether this role may send the message. A role of None means no TLS, and permits everything."""
     rule = rule_of(what)
     return role is None or (rule is not None and role in MAY_SEND[rule])
 
 
 def role_forbidden_error(node_id: str, what: str, role: NodeRole | None) -> RequestInvalid:
-    """What a node is told that asked for what it may not."""
+    """Return the error for a request that the sender's role does not permit."""
     text = f"node {node_id} does not answer {what[:100]} to a {role}; ask a node that may vote"
     return RequestInvalid(f"{text} (`thaiyyal-node members` shows them)", code="role_forbidden", status=403)

@@ -1,7 +1,7 @@
-"""Ids of removed nodes, kept over restarts: nobody can be asked for them in a node's first moments, and a worker has no
-other list.
+"""Stores the ids of removed nodes across restarts.
 
-Only ids whose certificates may still hold are worth keeping; the leader tells no others.
+A node cannot fetch them right after startup, and a worker has no other list. The leader reports only the nodes whose
+certificates may still be valid.
 """
 
 from __future__ import annotations
@@ -18,18 +18,20 @@ log = logging.getLogger(__name__)
 
 FILE: Final = "removed.json"
 REMOVED_NODES_MAX: Final = 10_000
-"""As many as a leader tells (`trust_wire.REMOVED_MAX`); when there are more, those told of longest ago are dropped."""
+"""The maximum number of ids, equal to `trust_wire.REMOVED_MAX`. The least recently reported are dropped."""
 
 
 class RemovedNodeStore:
-    """Owner of the file. A file that cannot be read is an empty one: the next word of the leader makes it anew."""
+    """Manages the file of removed ids. An unreadable file counts as empty, and the leader's next update
+    rewrites it.
+    """
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / FILE
         self.ids = _read(self._path)
 
     async def add(self, removed: Sequence[str]) -> None:
-        """Remember these as well; durable when it returns. Raises OSError."""
+        """Add ids and store the list durably. Raises `OSError`."""
         if set(removed) <= set(self.ids):
             return
         ids = tuple(dict.fromkeys((*removed, *self.ids)))[:REMOVED_NODES_MAX]

@@ -1,6 +1,7 @@
-"""Public keys and signatures as OpenSSH writes them (its PROTOCOL.sshsig and PROTOCOL.u2f; RFC 4251, 4716, 8332).
+"""Parses and verifies OpenSSH public keys and signatures (PROTOCOL.sshsig, PROTOCOL.u2f; RFC 4251, 4716, 8332).
 
-Pure. `cryptography` does the arithmetic. No error quotes what it was given: that may be a private key.
+The module does no I/O, and leaves the cryptography to the `cryptography` package. Errors never quote the input, which
+may be a private key.
 """
 
 from __future__ import annotations
@@ -41,11 +42,11 @@ _Checker = ed25519.Ed25519PublicKey | ec.EllipticCurvePublicKey | rsa.RSAPublicK
 
 
 class SshFormatError(ValueError):
-    """This is no key, or no signature, that counts here. The text says why."""
+    """An SSH key or signature is malformed or not supported."""
 
 
 class SshPublicKey(NamedTuple):
-    """`blob`: as SSH sends it. `application`: of a security key, which signs this too."""
+    """An SSH public key. `blob` is its wire form. `application` is set for security keys, which also sign it."""
 
     type: str
     blob: bytes
@@ -54,7 +55,7 @@ class SshPublicKey(NamedTuple):
 
 
 class SshSignature(NamedTuple):
-    """One that is well formed; `fits` tells whether it is true. `touch`: flags and counter of a security key."""
+    """A well-formed but unverified SSH signature. `touch` holds a security key's flags and counter."""
 
     key: SshPublicKey
     namespace: bytes
@@ -65,7 +66,7 @@ class SshSignature(NamedTuple):
     touch: bytes
 
     def is_valid_for(self, content: bytes) -> bool:
-        """Has its key signed these very bytes, for its namespace?"""
+        """Return whether the signature's key signed exactly this content, in the signature's namespace."""
         digest = hashlib.new(self.hash_name, content).digest()
         fields = (self.namespace, self.reserved, self.hash_name.encode(), digest)
         signed = _MAGIC + b"".join(len(each).to_bytes(4) + each for each in fields)
@@ -75,7 +76,7 @@ class SshSignature(NamedTuple):
             )
         checker = self.key.checker
         try:
-            if isinstance(checker, rsa.RSAPublicKey):  # some agents leave out zeros at its beginning
+            if isinstance(checker, rsa.RSAPublicKey):  # some agents omit leading zeros
                 whole = self.value.rjust((checker.key_size + 7) // 8, b"\0")
                 checker.verify(whole, signed, padding.PKCS1v15(), _RSA_HASHES[self.algorithm])
             elif isinstance(checker, ec.EllipticCurvePublicKey):
@@ -88,12 +89,12 @@ class SshSignature(NamedTuple):
 
 
 def fingerprint(blob: bytes) -> str:
-    """As `ssh-keygen -l` shows it."""
+    """Return a key's fingerprint in the format of `ssh-keygen -l`."""
     return "SHA256:" + base64.b64encode(hashlib.sha256(blob).digest()).decode().rstrip("=")
 
 
 def read_key(text: str) -> tuple[SshPublicKey, str]:
-    """The one key of a `.pub` file, or of one that PuTTYgen has saved, and its comment. Raises Unusable."""
+    """Parse the single key in a `.pub` or PuTTYgen file, and return it with its comment. Raises `SshFormatError`."""
     text = _normalize(text, "the file beside it that ends with .pub")
     found = [_in_block(block) for block in _KEY_BLOCK.findall(text)]
     for line in _KEY_BLOCK.sub("", text).split("\n"):
@@ -121,7 +122,7 @@ def read_key(text: str) -> tuple[SshPublicKey, str]:
 
 
 def read_signatures(text: str) -> list[SshSignature]:
-    """Those of a `.sig` file, or of several that were joined. Raises Unusable."""
+    """Parse the signatures in one `.sig` file, or in several concatenated ones. Raises `SshFormatError`."""
     text = _normalize(text, "the file that `ssh-keygen -Y sign` has written, which ends with .sig")
     blocks, header_count = _SIGNATURE_BLOCK.findall(text), text.count("BEGIN SSH SIGNATURE")
     if not header_count:
@@ -153,7 +154,7 @@ def _decoded(text: str) -> bytes:
 
 
 class _Reader:
-    """Takes the fields of SSH from bytes. Raises Unusable."""
+    """Reads fields in the SSH wire format. Raises `SshFormatError`."""
 
     def __init__(self, content: bytes) -> None:
         self._left = content
@@ -171,7 +172,7 @@ class _Reader:
         return self.string().decode("ascii", "replace")
 
     def number(self) -> int:
-        """Written in the one way that there is, so that a key has one fingerprint."""
+        """Read a positive integer. Only the canonical encoding is accepted, so that each key has one fingerprint."""
         digits = self.string()
         number = int.from_bytes(digits, signed=True)
         if number <= 0 or len(digits) != number.bit_length() // 8 + 1:

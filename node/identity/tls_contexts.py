@@ -1,11 +1,11 @@
-"""TLS between nodes: version 1.3 only, both sides with certificates of the cluster's own CA.
+"""TLS contexts for connections between nodes: TLS 1.3 only, with certificates from the cluster's CA on both sides.
 
-A host name proves nothing here (nodes move, and are called by address); the certificate's node id does. So
-`check_hostname` is off and the caller compares `peer_node_id` with whom it meant to reach.
+Nodes move and are dialled by address, so they are identified by the node id in the certificate. `check_hostname` is
+off, and the caller compares `peer_node_id` with the node that it meant to reach.
 
-The server's side asks for a certificate without insisting, because a node that wants to join has none yet: one of
-another CA is refused in the handshake, a missing one by whoever needs it (`Mesh.caller_id`). Sessions are not
-resumed: every connection is a full handshake, in which dates are checked again.
+Client certificates are optional, because a joining node has none yet. One from another CA fails the handshake, and each
+route that needs one checks for it (`Mesh.caller_id`). Sessions are not resumed, so every connection checks the validity
+dates again.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ from node.identity.authority import role_of, single_node_id
 from node.identity.identity import NodeIdentity
 from node.identity.node_roles import NodeRole
 
-# OpenSSL's X509_V_ERR_… that have a plain cause
+# OpenSSL's X509_V_ERR_… codes that have a simple explanation
 _NOT_YET_VALID: Final = 9
 _EXPIRED: Final = 10
 _UNKNOWN_CA: Final = (7, 18, 19, 20, 21)
 
 
 class PeerName(NamedTuple):
-    """Who the other side of a connection is, as its certificate says."""
+    """The node id and role in a peer's certificate."""
 
     node_id: str
     role: NodeRole
 
 
 def server_context(identity: NodeIdentity) -> ssl.SSLContext:
-    """For the cluster port. Connections without a certificate get in, and only as far as joining goes."""
+    """Return the context for the cluster port. It accepts clients without a certificate, which may only join."""
     context = _context(ssl.PROTOCOL_TLS_SERVER, identity)
     context.verify_mode = ssl.CERT_OPTIONAL
     context.num_tickets = 0
@@ -42,7 +42,7 @@ def server_context(identity: NodeIdentity) -> ssl.SSLContext:
 
 
 def client_context(identity: NodeIdentity) -> ssl.SSLContext:
-    """For calls to other nodes. The caller compares `peer_node_id` with the node it wants."""
+    """Return the context for dialling other nodes. The caller must check `peer_node_id`."""
     context = _context(ssl.PROTOCOL_TLS_CLIENT, identity)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
@@ -50,7 +50,10 @@ def client_context(identity: NodeIdentity) -> ssl.SSLContext:
 
 
 def joining_context(ca_cert: bytes | None) -> ssl.SSLContext:
-    """For a node that has no certificate yet. Without a CA certificate it trusts anybody: only to fetch one."""
+    """Return the context for a node that has no certificate yet.
+
+    Without `ca_cert` it trusts any server, which is only for fetching the CA certificate.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
@@ -63,7 +66,7 @@ def joining_context(ca_cert: bytes | None) -> ssl.SSLContext:
 
 
 def peer_name(ssl_object: ssl.SSLObject | ssl.SSLSocket | None) -> PeerName | None:
-    """Whom the verified certificate of the other side names; None without a certificate, or without TLS."""
+    """Return the name in the peer's verified certificate, or None without a certificate or TLS."""
     certificate = ssl_object.getpeercert() if ssl_object is not None else None
     if not certificate:
         return None
@@ -74,15 +77,15 @@ def peer_name(ssl_object: ssl.SSLObject | ssl.SSLSocket | None) -> PeerName | No
 
 
 def peer_node_id(ssl_object: ssl.SSLObject | ssl.SSLSocket | None) -> str | None:
-    """The id alone."""
+    """Return the node id in the peer's verified certificate, or None."""
     name = peer_name(ssl_object)
     return None if name is None else name.node_id
 
 
 def explain_tls_error(error: BaseException, address: str) -> str | None:
-    """One line for people: why TLS with `address` failed and what to do. None when it was not TLS that failed.
+    """Explain in one line why TLS with `address` failed and what to do, or return None for other errors.
 
-    `error` may be aiohttp's wrapper or an error with the TLS error as its cause.
+    `error` may be aiohttp's wrapper, or have the TLS error as its cause.
     """
     cause = _tls_cause(error)
     if cause is None:
@@ -118,7 +121,7 @@ def explain_tls_error(error: BaseException, address: str) -> str | None:
 
 
 def is_another_cluster(error: BaseException) -> bool:
-    """Is what answered a node under another CA, or one that does not know ours?"""
+    """Return whether the error shows that the peer uses another CA or does not know ours."""
     cause = _tls_cause(error)
     if isinstance(cause, ssl.SSLCertVerificationError):
         return cause.verify_code in _UNKNOWN_CA
@@ -126,7 +129,7 @@ def is_another_cluster(error: BaseException) -> bool:
 
 
 def speaks_no_tls(error: BaseException) -> bool:
-    """Is what answered certainly no TLS: plain HTTP, or another protocol? That does not pass by itself."""
+    """Return whether the error proves that the peer does not speak TLS, which a retry cannot fix."""
     cause = _tls_cause(error)
     return cause is not None and _is_plain(str(getattr(cause, "reason", None) or cause).upper())
 
@@ -137,10 +140,10 @@ def _is_plain(reason: str) -> bool:
 
 def _tls_cause(error: BaseException) -> ssl.SSLError | None:
     seen: BaseException | None = error
-    for _ in range(8):  # causes are a short chain; a cycle must not hang us
+    for _ in range(8):  # bounded, in case the causes form a cycle
         if seen is None:
             return None
-        # aiohttp's wrapper of a certificate's error claims to be one itself, without its fields
+        # aiohttp's wrapper subclasses the certificate error, but lacks its fields.
         inner = getattr(seen, "certificate_error", None) or getattr(seen, "os_error", None) or seen
         if isinstance(inner, ssl.SSLError):
             return inner
@@ -158,8 +161,7 @@ def _context(protocol: int, identity: NodeIdentity) -> ssl.SSLContext:
 
 
 def load_chain(context: ssl.SSLContext, pem: bytes) -> None:
-    """A certificate, its chain and its key. `ssl` reads keys from files only: one in memory, that has no name and is
-    gone when this returns."""
+    """Load a certificate, its chain and its key. `ssl` reads only files, so this uses a temporary in-memory one."""
     descriptor = open_memory("thaiyyal-node-key")
     try:
         with open(descriptor, "wb", closefd=False) as file:

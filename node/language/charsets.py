@@ -1,4 +1,4 @@
-"""Texts in other charsets than UTF-8, by the names that headers and people give these."""
+"""Maps charset names from HTTP headers and users to Python codecs, for charsets other than UTF-8."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ MULTI_BYTE_CODECS: Final = frozenset(
         *("shift_jis", "cp932", "euc_jp", "iso2022_jp", "euc_kr", "cp949"),
     )
 )
-"""Python has further codecs, which are no charsets, or slow on what is made for that."""
+"""The supported multi-byte charsets. Other Python codecs are not charsets, or are slow on crafted input."""
 
 
 def codec_for_charset(label: str) -> str:
-    """Python's codec of a charset other than UTF-8; "" for that, and for what is none."""
+    """Return the Python codec for a charset name, or "" for UTF-8 and for unsupported names."""
     key = re.sub("[^a-z0-9]+", "_", label.strip().lower())
     codec: str = aliases.get(key, key)
     return codec if codec in _SINGLE_BYTE_CODECS or codec in MULTI_BYTE_CODECS else ""

@@ -1,7 +1,7 @@
-"""Values between steps as bytes: msgpack, with one extension type for each Go type that msgpack lacks.
+"""Encodes the values that pass between steps as msgpack.
 
-The C packer of msgpack does the work; Python code runs only for the extension types. Two bounds refuse
-what could hurt a reader: `depth_max` for nesting, `size_max` for the encoded size.
+Each Go type that msgpack lacks has an extension type. The C packer of msgpack does the work, and Python code runs only
+for the extension types. Two limits protect readers: `depth_max` for nesting and `size_max` for the encoded size.
 """
 
 from __future__ import annotations
@@ -27,33 +27,31 @@ from node.language.values import (
     to_json,
 )
 
-depth_max: Final = 250  # levels; whoever walks a value by recursion stays far from the interpreter's limit
-size_max: Final = 64 * 1024 * 1024  # the biggest payload that the API takes
-opaque_depth_max: Final = 24  # nesting of opaque containers in each other; each level costs C stack when read
+depth_max: Final = 250  # Keeps recursive traversals far below Python's recursion limit.
+size_max: Final = 64 * 1024 * 1024  # The largest payload that the API accepts.
+opaque_depth_max: Final = 24  # Each nested opaque container uses C stack when it is decoded.
 
 _NIL_SLICE, _INT64, _JSON_NUMBER, _TIME, _MAP_SLICE, _SLICE_MAP, _STRING_SLICE, _STRING_PTR = range(1, 9)
 BIG_INT: Final = 10
-"""A whole number that msgpack has no room for: big endian, with its sign."""
+"""The extension type of an integer that is too large for msgpack. It is signed and big-endian."""
 _BIG_INT_BYTES_MAX: Final = 512
 BYTES: Final = 9
-"""Four bytes with the length of what follows them, the encoded [type, name]; then the data to the end."""
+"""The extension type of `Bytes`: a four-byte length, the encoded `[type, name]` of that length, then the data."""
 
 
 use_legacy_encoding: ContextVar[bool] = ContextVar("codec.for_older", default=False)
-"""True: `encode` writes what release 0.1.0 reads (ADR 0011): bytes as the object that JSON has of them, and float64
-for whole numbers beyond 64 bits."""
+"""If true, `encode` writes the format that release 0.1.0 can read (ADR 0011).
+
+Bytes are written as their JSON object, and integers beyond 64 bits as float64.
+"""
 
 
 class CodecError(WorkflowError):
-    """A value cannot be encoded, or bytes are not an encoded value. The text says which bound or type it
-    was.
-    """
+    """A value cannot be encoded or decoded. The message names the limit or type that caused it."""
 
 
 def encode(value: Value) -> bytes:
-    """The value as bytes. Raises CodecError for a type outside the value model and for the bounds of this
-    module.
-    """
+    """Encode a value. Raises `CodecError` if its type is outside the value model or it exceeds a limit."""
     try:
         data: bytes = _pack(value, 0)
     except CodecError:
@@ -68,7 +66,7 @@ def encode(value: Value) -> bytes:
 
 
 def to_legacy_encoding(data: bytes) -> bytes:
-    """An encoded value as `for_older` has it. Raises CodecError."""
+    """Re-encode a value in the format of `use_legacy_encoding`. Raises `CodecError`."""
     token = use_legacy_encoding.set(True)
     try:
         return encode(decode(data))
@@ -77,7 +75,7 @@ def to_legacy_encoding(data: bytes) -> bytes:
 
 
 def encode_bytes_header(size: int, type: str | None, name: str | None) -> bytes:
-    """How encoded Bytes of this size begin; their data follows. For who has them in pieces."""
+    """Return the header of an encoded `Bytes` value of this size, for callers that stream the data."""
     labels: bytes = msgpack.packb([type, name])
     return (
         b"\xc9"
@@ -89,7 +87,10 @@ def encode_bytes_header(size: int, type: str | None, name: str | None) -> bytes:
 
 
 def read_bytes_header(prefix: bytes) -> tuple[str | None, str | None, int] | None:
-    """MIME type, name, and where the data begins, in an encoded value that begins so; None: it is no Bytes."""
+    """Read the MIME type, name and data offset from the start of an encoded value.
+
+    Returns None if the value is not `Bytes`.
+    """
     if extension_type_of(prefix) != BYTES:
         return None
     at = _EXT_WIDTHS[prefix[0]] + 2
@@ -102,13 +103,13 @@ _EXT_WIDTHS: Final = {0xC7: 1, 0xC8: 2, 0xC9: 4} | dict.fromkeys(range(0xD4, 0xD
 
 
 def extension_type_of(data: bytes) -> int | None:
-    """The extension type that an encoded value is; None: it is none."""
+    """Return the msgpack extension type of an encoded value, or None if it has none."""
     width = _EXT_WIDTHS.get(data[0])
     return None if width is None or len(data) < 2 + width else data[1 + width]
 
 
 def decode(data: bytes) -> Value:
-    """The value that encode() made these bytes from. Raises CodecError for anything else; never crashes."""
+    """Decode the output of `encode`. Any other input raises `CodecError` and never crashes the process."""
     if len(data) > size_max:
         raise CodecError(f"value too large: {len(data)} bytes (limit: {size_max})")
     return _unpack(data, 0)
@@ -118,7 +119,7 @@ _CONTAINER_HEADS: Final = bytes([*range(0x80, 0xA0), *range(0xDC, 0xE0)])
 
 
 def _containers_at_most(data: bytes) -> int:
-    """An upper bound of the containers in encoded data: bytes that may be the head of one. Cheap."""
+    """Return a cheap upper bound for the number of containers, by counting possible header bytes."""
     return len(data) - len(data.translate(None, _CONTAINER_HEADS))
 
 
@@ -184,7 +185,7 @@ def _make_default(depth: int) -> Callable[[Any], Any]:
                 return to_json(value)
             labels: bytes = msgpack.packb([value.type, value.name])
             return msgpack.ExtType(BYTES, len(labels).to_bytes(4, "big") + labels + value.data)
-        if kind is int:  # msgpack hands over what it cannot write itself
+        if kind is int:  # msgpack passes only the integers that it cannot encode.
             if use_legacy_encoding.get():
                 return float(value)
             size = value.bit_length() // 8 + 1

@@ -1,11 +1,10 @@
-"""Texts that are dates and times.
+"""Parses date and time strings.
 
-`read_moment` takes RFC 3339, whose `t` and `z` may be small letters and whose second may be 60, and the rest of ISO
-8601 that Python reads (`2026-01-31`, `20260131T1200`, `2026-W05`). `read_mail_date` takes the dates of mails and HTTP
-headers (RFC 5322). Both give a datetime without a zone where the text names none: what that means is up to the caller.
+`parse_iso_datetime` accepts RFC 3339, including lowercase `t` and `z` and second 60, and the other ISO 8601 forms that
+Python reads (`2026-01-31`, `20260131T1200`, `2026-W05`). `parse_mail_date` accepts the dates of emails and HTTP headers
+(RFC 5322). If the string has no time zone, both return a naive datetime for the caller to interpret.
 
-A leap second is the one after 23:59:59 UTC, and no computer's calendar has a place for it: it counts as midnight, as in
-Unix time.
+A leap second follows 23:59:59 UTC. `datetime` cannot represent it, so it counts as midnight, as in Unix time.
 """
 
 from __future__ import annotations
@@ -20,19 +19,18 @@ _DATE_TIME = re.compile(
     r"[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(?:\.[0-9]+)?(?:Z|[+-][0-9]{2}:[0-9]{2})"
 )
 _NAMED_ZONE = re.compile(r"[:.][0-9]{1,2}\s*([A-Za-z]+)\s*(?:\(.*|[0-9]{4}\s*)?\Z", re.DOTALL)
-"""Behind the time of day, and before a comment or, as `date` prints it, the year."""
+"""Matches a zone name after the time of day, before an optional comment or year (as `date` prints it)."""
 
 
 class AmbiguousDatetime(ValueError):
-    """Nearly a time. The text says, for people, what is wrong with it."""
+    """A string is almost a valid time. The message tells the user what is wrong."""
 
 
 def parse_iso_datetime(text: str) -> datetime:
-    """The time of an ISO 8601 text. Raises ValueError."""
+    """Parse an ISO 8601 string. Raises `ValueError`."""
     text = text.strip()
-    if (
-        len(text) > 8 and text[:9].isdigit()
-    ):  # Python would find a year in Unix time: 1712031112345 is of 2024
+    # Python would read the Unix time 1712031112345 (in 2024) as a date in 1712.
+    if len(text) > 8 and text[:9].isdigit():
         raise AmbiguousDatetime("digits alone are no time; Unix seconds are a number, not a text")
     try:
         return datetime.fromisoformat(text)
@@ -41,7 +39,10 @@ def parse_iso_datetime(text: str) -> datetime:
 
 
 def parse_mail_date(text: str) -> datetime:
-    """The time of `Sat, 31 Jan 2026 12:00:00 +0100`. Raises ValueError, also for a zone whose name says no offset."""
+    """Parse a date such as `Sat, 31 Jan 2026 12:00:00 +0100`.
+
+    Raises `ValueError` if it is invalid, or if its zone name has no known offset.
+    """
     try:
         parsed = _with_leap_second(text, parsedate_to_datetime)
     except (TypeError, IndexError, OverflowError) as error:
@@ -67,7 +68,7 @@ def _with_leap_second(text: str, read: Callable[[str], datetime]) -> datetime:
 
 
 def is_date_time(text: str) -> bool:
-    """Whether a text is a `date-time` of RFC 3339, with its zone, to the letter."""
+    """Return whether a string is a strict RFC 3339 `date-time`, including its zone."""
     if _DATE_TIME.fullmatch(text.upper()) is None:
         return False
     try:

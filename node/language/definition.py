@@ -1,4 +1,4 @@
-"""A loaded workflow: frozen, and nothing but data."""
+"""The immutable data model of a loaded workflow."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from node.language.values import Value
 
 @dataclass(frozen=True, slots=True)
 class ValidationIssue:
-    """One thing wrong with a payload. `path` is its place, such as `nodes[3].data.value`."""
+    """One error or warning about a payload. `path` is its location, such as `nodes[3].data.value`."""
 
     path: str
     message: str
 
 
 class LoadError(WorkflowError):
-    """A payload cannot be loaded. `text` is the original's wording of the first problem."""
+    """A payload cannot be loaded. `text` describes the first problem in the original Go engine's wording."""
 
     def __init__(
         self, text: str, problems: list[ValidationIssue] | None = None, *, code: str = "workflow_invalid"
@@ -36,7 +36,7 @@ class LoadError(WorkflowError):
 
 @dataclass(frozen=True, slots=True)
 class FlowEdge:
-    """An edge of the payload. A `handle` (None: none) makes it conditional, the empty text too."""
+    """An edge of the workflow graph. Any `handle` other than None, even "", makes it conditional."""
 
     source: str
     target: str
@@ -45,7 +45,7 @@ class FlowEdge:
 
 @dataclass(frozen=True, slots=True)
 class InputSpec:
-    """One declared field: an input of a workflow, or a question of a form."""
+    """The declaration of a workflow input or a form field."""
 
     name: str
     type: str | None = None  # string | number | boolean | array | object | bytes | any
@@ -54,26 +54,25 @@ class InputSpec:
     default: Value = None
     title: str = ""
     description: str = ""
-    choices: tuple[Value, ...] = ()  # texts or numbers; of an array: what its elements may be
-    format: str | None = None  # of a text: lines | date | datetime
-    new_keys: tuple[str, ...] = ()  # those of `inputs.LEVEL2_KEYS` that its declaration has
+    choices: tuple[Value, ...] = ()  # Allowed strings or numbers. For an array, the allowed elements.
+    format: str | None = None  # For strings: lines | date | datetime
+    new_keys: tuple[str, ...] = ()  # The keys of `inputs.LEVEL2_KEYS` that the declaration uses.
 
 
 @dataclass(frozen=True, slots=True)
 class DeclaredClassification:
-    """The `class` and `subject` of a payload. Classes are sorted; steps are there by id."""
+    """The `class` and `subject` declarations of a payload. Data classes are sorted, and steps are keyed by ID."""
 
     subjects: tuple[str, ...] = ()
-    inputs: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # as `Marks.inputs`
-    steps: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # (): it lets go
+    inputs: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # See `Marks.inputs`.
+    steps: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # () declassifies the result.
     item_subjects: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    paths: tuple[str, ...] = ()  # of all these in the payload
-    ignored: tuple[ValidationIssue, ...] = ()  # keys of these names that are taken for the editor's
+    paths: tuple[str, ...] = ()  # The location of each declaration in the payload.
+    ignored: tuple[ValidationIssue, ...] = ()  # `class` and `subject` keys that are treated as editor data.
     is_sure: bool = True  # see `Marks.is_sure`
-    problems: tuple[
-        ValidationIssue, ...
-    ] = ()  # of marks and facts: it is refused when it is sent; a stored version runs
-    new_syntax_path: str = ""  # the first mark that releases below feature level 8 do not load
+    # Invalid tags and facts. A new submission is rejected, but a stored version still runs.
+    problems: tuple[ValidationIssue, ...] = ()
+    new_syntax_path: str = ""  # The first tag that releases below feature level 8 cannot load.
 
 
 NO_CLASSIFICATION: Final = DeclaredClassification()
@@ -81,7 +80,10 @@ NO_CLASSIFICATION: Final = DeclaredClassification()
 
 @dataclass(frozen=True)
 class Definition:
-    """What a payload says. `steps` keep the order of the payload; ids may repeat until check_graph has looked."""
+    """A loaded workflow definition.
+
+    `steps` are in payload order. Their IDs are not known to be unique until `check_graph` has run.
+    """
 
     level: int
     workflow_id: str
@@ -92,31 +94,34 @@ class Definition:
     canonical: bytes = field(repr=False)
     limits: WorkflowPolicy = NO_POLICY
     classification: DeclaredClassification = NO_CLASSIFICATION
-    packages: tuple[str, ...] = ()  # pins of those that its steps are of, sorted
+    packages: tuple[str, ...] = ()  # The sorted pins of the packages that its steps use.
 
     def parameters_of(self, step: Step) -> tuple[str, StepParameters] | None:
-        """The name of the user's function that a step runs, and what it takes; None for steps of other types."""
+        """Return the name and parameters of the custom function that a step runs, or None for other steps."""
         found = self.type_of(step)
         return None if found is None or found.parameters is None else (found.name, found.parameters)
 
     def type_of(self, step: Step) -> StepType | None:
-        """Of a `task`: the one that it names."""
+        """Return the step's type. For a `task` step, return the type that it names."""
         is_task = self.level == 2 and step.type == "task"
         return self.step_types.get(str((step.data or {}).get("step")) if is_task else step.type)
 
     def package_of(self, step: Step) -> str:
-        """The pin; "" for a step of no package."""
+        """Return the pin of the step's package, or "" if the step is not from a package."""
         found = self.type_of(step) if self.packages else None
         return "" if found is None else found.package
 
     def fields_of(self, step: Step) -> tuple[Any, str]:
-        """What the payload gives to the function of a step, and where. A template may stand for all of it."""
+        """Return the arguments for the step's function, and their path. One template may supply them all."""
         data, path = step.raw or {}, f"nodes[{step.index}].data"
         is_task = self.level == 2 and step.type == "task"
         return (data.get("args") or {}, f"{path}.args") if is_task else (data, path)
 
     def connection_of(self, step: Step) -> str:
-        """The name of the one that a step uses; "" if none, or if a template gives the `client` of an `http` step."""
+        """Return the name of the connection that a step uses.
+
+        Returns "" if it uses none, or if a template supplies the `client` of an `http` step.
+        """
         name = None
         if step.type == "http":
             name = (step.data or {}).get("client")
@@ -126,10 +131,13 @@ class Definition:
 
     @cached_property
     def required_labels(self) -> Mapping[str, str]:
-        """What a node must have to get any of its steps, but for its region: it may have other code."""
+        """Return the labels, apart from the region, that a node needs to run any step of this workflow.
+
+        A node without them may have different step code.
+        """
         return code_labels(self.limits.labels)
 
     @cached_property
     def hash(self) -> bytes:
-        """The content hash by which a plan is known."""
+        """Return the content hash that identifies the plan."""
         return hashlib.sha256(self.canonical).digest()

@@ -1,5 +1,6 @@
-"""Durations as the original reads and prints them: Go's text syntax, in integer nanoseconds. Level 2 also has days, of
-24 hours, and weeks.
+"""Parses and formats durations in Go's syntax, as integer nanoseconds.
+
+Language version 2 also accepts days (of 24 hours) and weeks.
 """
 
 from __future__ import annotations
@@ -26,13 +27,11 @@ _INT64_MAX = (1 << 63) - 1
 
 
 class DurationInvalid(ValueError):
-    """The text is no duration; the message is the original's."""
+    """A string is not a valid duration. The message matches the original Go engine's."""
 
 
 def parse_go_duration(text: str, syntax: re.Pattern[str] = _PART) -> int | None:
-    """Nanoseconds of Go's duration syntax (`300ms`, `1h30m`, `-1.5h`, `0`), or None where Go reports an
-    error.
-    """
+    """Parse a Go duration (`300ms`, `1h30m`, `-1.5h`, `0`) into nanoseconds. Return None if Go rejects it."""
     rest = text
     negative = False
     if rest[:1] in ("+", "-"):
@@ -51,7 +50,7 @@ def parse_go_duration(text: str, syntax: re.Pattern[str] = _PART) -> int | None:
         if not whole and not fraction:
             return None
         whole = whole.lstrip("0")
-        if len(whole) > 19:  # past any int64; and int() refuses to read thousands of digits
+        if len(whole) > 19:  # This overflows int64, and `int()` rejects thousands of digits.
             return None
         size = _UNITS_NS[unit]
         total += int(whole or "0") * size
@@ -64,9 +63,7 @@ def parse_go_duration(text: str, syntax: re.Pattern[str] = _PART) -> int | None:
 
 
 def parse_duration(text: str) -> int:
-    """Nanoseconds of a duration field: Go's syntax, or a bare integer for milliseconds. Raises
-    DurationInvalid.
-    """
+    """Parse a Go duration, or a bare number of milliseconds, into nanoseconds. Raises `DurationInvalid`."""
     nanoseconds = parse_go_duration(text)
     if nanoseconds is None and _INT.fullmatch(text) and len(text) <= 20 and abs(int(text)) <= _INT64_MAX:
         return int(text) * 1_000_000
@@ -76,7 +73,10 @@ def parse_duration(text: str) -> int:
 
 
 def parse_duration_or_days(text: str) -> int:
-    """As parse_duration; `3d`, `2w` and `1w2d12h` too. Raises DurationInvalid with a text for people."""
+    """Parse a duration like `parse_duration`, and also accept `3d`, `2w` and `1w2d12h`.
+
+    Raises `DurationInvalid` with a user-facing message.
+    """
     nanoseconds = parse_go_duration(text, _PART_OR_DAYS)
     if nanoseconds is not None:
         return nanoseconds
@@ -89,7 +89,7 @@ def parse_duration_or_days(text: str) -> int:
 
 
 def format_duration(nanoseconds: int) -> str:
-    """Go's text of a duration: `1h30m0s`, `1.5s`, `250µs`, `0s`."""
+    """Format a duration as Go does: `1h30m0s`, `1.5s`, `250µs`, `0s`."""
     if nanoseconds == 0:
         return "0s"
     sign = "-" if nanoseconds < 0 else ""

@@ -1,10 +1,10 @@
-"""Errors of the language.
+"""The exceptions of the workflow language.
 
 WorkflowError
-  LoadError       a payload cannot be loaded (payload.py)
-  StepFailed      a step failed with the original's text
-    EngineCrash   what killed the original's process; no fallback may hide it
-  EvalError       an expression has no value; callers usually fall back to something
+  LoadError       a payload cannot be loaded (definition.py)
+  StepFailed      a step failed, with the original Go engine's message
+    EngineCrash   the original engine would have crashed; no fallback may hide it
+  EvalError       an expression cannot be evaluated; callers usually have a fallback
   CodecError      a value cannot be encoded or decoded (codec.py)
 """
 
@@ -18,8 +18,9 @@ class WorkflowError(Exception):
 class StepFailed(WorkflowError):
     """A step failed. `text` is the message without the `error executing node <id>: ` prefix.
 
-    `retry_after_s`: whoever refused has said how long another attempt should wait.
-    `in_doubt` says whether a write may have taken effect. If it is None, the error code decides."""
+    `retry_after_s` is the retry delay that the rejecting service requested. `in_doubt` says whether a write may have
+    taken effect. If it is None, the error code decides.
+    """
 
     def __init__(
         self,
@@ -41,10 +42,9 @@ class StepFailed(WorkflowError):
 
 
 class EngineCrash(StepFailed):
-    """What killed the original's process (a panic, endless recursion). An error here that nothing falls
-    back from.
+    """An error that would have crashed the original Go engine, such as a panic or infinite recursion.
 
-    Evaluators and step functions never catch it: it must not become `false` or a skipped item.
+    Evaluators and step functions never catch it, because it must not become `false` or a skipped item.
     """
 
     def __init__(self, text: str) -> None:
@@ -52,13 +52,11 @@ class EngineCrash(StepFailed):
 
 
 class EvalError(WorkflowError):
-    """An expression has no value; the message is the original's where it can be seen."""
+    """An expression cannot be evaluated. Messages that users can see match the original Go engine's."""
 
 
 class LimitExceeded(StepFailed):
-    """An expression is too long, too deep or takes too many evaluation steps. Not something to fall back
-    from.
-    """
+    """An expression is too long, is nested too deeply, or takes too many steps. No fallback may hide this."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text, code="expression_limit", retryable=False)

@@ -1,6 +1,6 @@
-"""The graph of a definition: order, which steps run, what they get.
+"""Graph functions that determine the order of steps, which steps run, and their inputs.
 
-Plain functions on ids and edges; nothing here knows what a step does.
+They work on IDs and edges only, and do not depend on what a step does.
 """
 
 from __future__ import annotations
@@ -16,22 +16,22 @@ CYCLE_TEXT: Final = "workflow contains cycles (circular dependencies)"
 
 
 class GraphInvalid(LoadError):
-    """The steps and edges make no graph that can run. `text` is the original's wording where it has one."""
+    """The steps and edges do not form a runnable graph. `text` is the original Go engine's message, if any."""
 
     def __init__(self, text: str, problems: list[ValidationIssue] | None = None) -> None:
         super().__init__(text, problems, code="workflow_graph_invalid")
 
 
 def check_graph(definition: Definition) -> None:
-    """Refuse what can never run: edges to unknown steps, repeated ids, cycles. Raises GraphInvalid."""
+    """Raise `GraphInvalid` if the graph has edges to unknown steps, duplicate IDs or cycles."""
     execution_order(definition)
 
 
 def execution_order(definition: Definition, references: Iterable[tuple[str, str]] = ()) -> list[int]:
-    """Positions in `definition.steps` in the order in which the original runs them.
+    """Return the positions in `definition.steps` in the order in which the original Go engine runs them.
 
-    Roots by id, then breadth first in edge order. `references` are further (source, target) pairs that order two
-    steps (level 2). Raises GraphInvalid.
+    Roots come first, sorted by ID. The rest follow breadth first, in edge order. `references` holds additional (source,
+    target) ordering constraints for language version 2. Raises `GraphInvalid`.
     """
     ids = [step.id for step in definition.steps]
     positions = {step_id: position for position, step_id in enumerate(ids)}
@@ -69,7 +69,7 @@ def _pairs(edges: Sequence[FlowEdge], references: Iterable[tuple[str, str]]) -> 
 
 
 def repeated_ids(ids: Sequence[str | None]) -> list[ValidationIssue]:
-    """A problem for each node whose id another one before it has; None is no id."""
+    """Return a problem for each step that reuses an earlier ID. None entries are ignored."""
     seen: set[str] = set()
     problems = []
     for position, step_id in enumerate(ids):
@@ -81,7 +81,10 @@ def repeated_ids(ids: Sequence[str | None]) -> list[ValidationIssue]:
 
 
 def unknown_targets(edges: Sequence[FlowEdge], positions: Container[str]) -> list[ValidationIssue]:
-    """The original crashes on an edge from a known step to an unknown one. One between unknown steps is inert."""
+    """Return a problem for each edge from a known step to an unknown one.
+
+    The original Go engine crashes on such an edge. An edge between two unknown steps has no effect.
+    """
     return [
         ValidationIssue(f"edges[{index}].target", f"edge {index} leads to an unknown node: {edge.target!r}")
         for index, edge in enumerate(edges)
@@ -92,7 +95,7 @@ def unknown_targets(edges: Sequence[FlowEdge], positions: Container[str]) -> lis
 def _explain_blocked_steps(
     definition: Definition, positions: Mapping[str, int], waiting_for: Mapping[str, int]
 ) -> list[ValidationIssue]:
-    """Why steps never get their turn: an edge from an unknown step, or a place on or behind a cycle."""
+    """Explain why steps cannot be ordered: an edge comes from an unknown step, or there is a cycle."""
     problems = [
         ValidationIssue(f"edges[{index}].source", f"edge {index} comes from an unknown node: {edge.source!r}")
         for index, edge in enumerate(definition.edges)
@@ -106,9 +109,9 @@ def _explain_blocked_steps(
 
 
 def is_satisfied(handle: str, result: Value) -> bool:
-    """Whether a conditional edge with this handle is live after a source with this result.
+    """Return whether a conditional edge with this handle is live, given the result of its source.
 
-    It looks at the shape of the result, not at the type of the source.
+    Only the shape of the result matters, not the type of the source step.
     """
     if type(result) is not dict:
         return False
@@ -129,10 +132,10 @@ def is_satisfied(handle: str, result: Value) -> bool:
 
 
 def inputs_of(sources: Sequence[tuple[str, str | None]], results: Mapping[str, Value]) -> list[Value] | None:
-    """The inputs of a step: the results of its sources in edge order. None when the step is skipped.
+    """Return the results of a step's sources in edge order, or None if the step is skipped.
 
-    `sources` are (id, handle). A step without edges runs; another runs when any source that has a result is
-    joined by an edge that is live. It then gets every source's result, those behind dead edges too.
+    `sources` holds (ID, handle) pairs. A step without incoming edges always runs. Any other step runs if a live edge
+    comes from a source that has a result. It then receives every source's result, even across dead edges.
     """
     inputs: list[Value] = []
     is_live = not sources

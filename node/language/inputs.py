@@ -1,4 +1,4 @@
-"""Declared fields, which are the inputs of a workflow and the questions of a form, and their values."""
+"""Parses the declarations of workflow inputs and form fields, and validates values against them."""
 
 from __future__ import annotations
 
@@ -12,11 +12,14 @@ from node.language.values import Bytes, Value, from_json, json_form, with_floats
 
 inputs_max: Final = 1000
 choices_max: Final = 1000
-title_chars_max: Final = 200  # of a title, and of a choice
+title_chars_max: Final = 200  # Also applies to each choice.
 FORMATS: Final = ("lines", "date", "datetime")
 _LEVEL1_KEYS: Final = frozenset({"type", "required", "default", "description", "label"})
 LEVEL2_KEYS: Final = ("title", "choices", "format")
-"""At level 1, `inputs` with any other key than those above is no declaration, and workflows that run rely on that."""
+"""The declaration keys that only language version 2 accepts.
+
+In version 1, `inputs` with a key outside `_LEVEL1_KEYS` is not a declaration. Existing workflows rely on that.
+"""
 _CHOICES_SHOWN_MAX: Final = 10
 TYPES: Final[Mapping[str, tuple[type, ...]]] = {
     "string": (str,),
@@ -30,21 +33,21 @@ TYPES: Final[Mapping[str, tuple[type, ...]]] = {
 
 
 class InputsInvalid(LoadError):
-    """The inputs of an execution do not fit the workflow's declaration."""
+    """The inputs of an execution do not match the workflow's declaration."""
 
     def __init__(self, problems: list[ValidationIssue]) -> None:
         super().__init__(problems[0].message, problems, code="inputs_invalid")
 
 
 def is_input_declaration(data: Any) -> bool:
-    """Whether a level-1 payload's `inputs` key is a declaration, and not something that the original ignored."""
+    """Return whether `inputs` in a version 1 payload is a declaration, not data that the Go engine ignored."""
     return isinstance(data, dict) and all(
         isinstance(spec, dict) and _LEVEL1_KEYS.issuperset(spec) for spec in data.values()
     )
 
 
 def parse_inputs(data: Any) -> dict[str, InputSpec]:
-    """The declaration `{"name": {"type", "required", "default", …}}`. Raises LoadError with every problem."""
+    """Parse `{"name": {"type", "required", "default", …}}`. Raises `LoadError` with every problem."""
     if not isinstance(data, dict):
         raise LoadError("inputs must be an object", [ValidationIssue("inputs", "must be an object")])
     if len(data) > inputs_max:
@@ -62,9 +65,10 @@ def parse_inputs(data: Any) -> dict[str, InputSpec]:
 def read_field(
     name: str, data: Any, path: str, problems: list[ValidationIssue], *, also: Collection[str] = ()
 ) -> InputSpec:
-    """One declaration, which stands at `path`. What is wrong with it goes to `problems`, and not into the answer.
+    """Parse the field declaration at `path`.
 
-    `also`: keys that the caller reads itself."""
+    Invalid parts are added to `problems` and left out of the result. `also` lists keys that the caller parses itself.
+    """
     if not isinstance(data, dict):
         problems.append(ValidationIssue(path, "must be an object"))
         return InputSpec(name)
@@ -116,7 +120,7 @@ def read_field(
 
 
 def _text(value: Any) -> str:
-    """`label` and `description` may be anything, and are shown when they are texts."""
+    """Return the value if it is a string, else "". `label` and `description` may have any type."""
     return value if type(value) is str else ""
 
 
@@ -145,9 +149,11 @@ def _choices(spec: InputSpec, given: Value, report: Callable[[str, str], None]) 
 
 
 def describe_mismatch(spec: InputSpec, value: Value) -> str:
-    """Why a value does not fit its declaration, to stand behind the field's name: "must be …". Empty when it fits.
+    """Return why a value does not match its declaration, or "" if it does.
 
-    The value is never in the text: it may be confidential."""
+    The message ("must be …") is meant to follow the field's name. It never contains the value, which may be
+    confidential.
+    """
     if not _fits(spec, value):
         return f"must be of type {spec.type}, not {_kind_of(value)}"
     if spec.format == "date" and not _is_date(value):
@@ -179,8 +185,11 @@ def _kind_of(value: Value) -> str:
 
 
 def convert_for_language_version(level: int, inputs: dict[str, Value]) -> dict[str, Value]:
-    """Level 1 calculates with float64 only, and has no bytes: what looks so is an object there. Raises InputsInvalid
-    for a number that float64 does not reach."""
+    """Convert inputs to the value model of a language version.
+
+    Version 1 has only float64 numbers, and represents bytes as objects. Raises `InputsInvalid` for a number outside the
+    float64 range.
+    """
     if level == 2:
         return inputs
     try:
@@ -193,10 +202,10 @@ def convert_for_language_version(level: int, inputs: dict[str, Value]) -> dict[s
 def bind_inputs(
     definition: Definition, given: Mapping[str, Value] | None, unread: Collection[str] = ()
 ) -> dict[str, Value]:
-    """The inputs of one execution: those given, and defaults for the rest.
+    """Validate the inputs of an execution, and fill in defaults for the missing ones.
 
-    Inputs that are not declared are allowed: every entry becomes a context constant. Of those in `unread` only
-    the type is known, and checked. Raises InputsInvalid with every problem.
+    Undeclared inputs are allowed, and every entry becomes a context constant. For the inputs in `unread`, only the type
+    is known and checked. Raises `InputsInvalid` with every problem.
     """
     bound = convert_for_language_version(definition.level, dict(given) if given else {})
     problems: list[ValidationIssue] = []
@@ -206,7 +215,7 @@ def bind_inputs(
             if _fits(spec, value) and (not spec.new_keys or spec.name in unread):
                 continue
             if value is None and spec.has_default and spec.default is None:
-                continue  # its own default, which a worker is given as a value
+                continue  # Workers receive a null default as an explicit value.
             if mismatch := describe_mismatch(spec, value):
                 problems.append(ValidationIssue(f"inputs.{spec.name}", f"input {spec.name!r} {mismatch}"))
         elif spec.has_default:

@@ -1,7 +1,8 @@
-"""What passes between a coordinator and a runner, and the part of a plan that a coordinator reads.
+"""The messages between a coordinator and a runner, and the part of a plan that a coordinator reads.
 
-Frozen msgspec structs, arrays on the wire. Values (`bytes` fields named result, inputs, state …) are
-encoded by workflow.codec and opaque to whoever only routes them. New fields go to the end and have defaults.
+All are frozen msgspec structs that are encoded as arrays, so new fields must go at the end and have defaults. Values
+(`bytes` fields such as `inputs` and `state`) are encoded by node/language/codec.py, and are opaque to code that only
+routes them.
 """
 
 from __future__ import annotations
@@ -11,94 +12,101 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 USAGE_AMOUNT_MAX: Final = 2**53
-"""Of anything that is measured: more is nonsense, or the sum of much nonsense."""
+"""The upper limit for any measured amount. Anything larger comes from bogus measurements."""
 UsageAmount = Annotated[int, Meta(ge=0, le=USAGE_AMOUNT_MAX)]
 
 TRY_BITS: Final = 20
-"""Of an attempt's number: which try it is. What is above them grows when a loop, an execution or a held task begins
-again, so that late reports of what ran before stay fenced."""
+"""The number of low bits in an attempt number that count the tries.
+
+The higher bits increase when a loop, an execution or a paused task restarts. This fences off late reports from before
+the restart.
+"""
 
 
 def try_number_of(attempt: int) -> int:
-    """Which try an attempt is, from 1: what people and steps are told of its number."""
+    """Return the 1-based try count in an attempt number. This is the number that users and steps see."""
     return attempt & ((1 << TRY_BITS) - 1)
 
 
 class ResourceSize(Struct, frozen=True, array_like=True, gc=False):
-    """What an attempt reserves, or a node has: see workflow/resources.py."""
+    """The resources that an attempt reserves or a node has. See node/language/policies/resources.py."""
 
-    millicpu: UsageAmount  # thousandths of a processor
+    millicpu: UsageAmount  # Thousandths of a CPU core.
     memory: UsageAmount  # bytes
-    counts: tuple[tuple[str, UsageAmount], ...] = ()  # (name, how many), sorted
+    counts: tuple[tuple[str, UsageAmount], ...] = ()  # Sorted (name, count) pairs.
 
 
 BREAKPOINT: Final = "breakpoint"
-"""The kind of a wait before a step. Its `name` has the ids of the breakpoints, with spaces between them."""
+"""The wait kind of a pause before a step. The wait's `name` lists the breakpoint IDs, separated by spaces."""
 
 
 class TaskBreakpoint(Struct, frozen=True, array_like=True):
-    """A breakpoint, as a task has it."""
+    """A breakpoint that is sent with a task."""
 
     id: str
     step: int
-    when: str  # "": always
-    classes: tuple[str, ...] = ()  # of marked values that the condition may see
+    when: str  # The condition. "" always pauses.
+    classes: tuple[str, ...] = ()  # The data classes that the condition may read.
 
 
 class TaskBreakpoints(Struct, frozen=True, array_like=True):
-    """What breakpoints do to a task (workflow/breakpoints.py). All values are among those of the task, so that they
-    are fetched and opened as these are."""
+    """The breakpoints and debugger overrides of a task. See node/language/runtime/breakpoints.py.
+
+    Their values travel with the task's other values, so they are fetched and decrypted in the same way.
+    """
 
     before: tuple[TaskBreakpoint, ...] = ()
-    edited: dict[
-        int, int
-    ] = {}  # step -> whose result, -1: the item, it sees replaced by that under `given_key`
-    skipped: tuple[int, ...] = ()  # steps that do not run: their results are under that key
-    lent: tuple[int, ...] = ()  # results among `inputs` that are for conditions alone
-    is_state_lent: bool = False  # the same of `state`
+    # Step -> the source (-1 for the loop item) that the value under `override_key` replaces.
+    edited: dict[int, int] = {}
+    skipped: tuple[int, ...] = ()  # Skipped steps. Their results are under `override_key`.
+    lent: tuple[int, ...] = ()  # Results in `inputs` that only conditions may read.
+    is_state_lent: bool = False  # Whether only conditions may read `state`.
 
 
 def override_key(step: int) -> int:
-    """Under which a task's `inputs` have what a person has given to a step: no step has this number."""
+    """Return the key in `Task.inputs` of a user's override for a step. It never equals a step index."""
     return ~step
 
 
 class Task(Struct, frozen=True, array_like=True):
-    """A segment handed out: everything a runner needs beside the plan."""
+    """A dispatched segment, with everything that a runner needs apart from the plan."""
 
     execution_id: str
     segment: int
     path: tuple[int, ...]  # loop path, () at the root
-    attempt: int  # its number: see try_of
+    attempt: int  # See `try_number_of`.
     plan_hash: bytes  # sha256 of the canonical definition
     inputs: dict[int, bytes]  # step index -> encoded result of the steps in SegmentPlan.needs that ran
-    state: bytes | None  # level 1: shared state (variables, counter …), opaque
+    state: bytes | None  # The opaque shared state (variables, counter and so on).
     context: bytes | None  # encoded `inputs` object of the execution
     item: bytes | None  # loop item or while state, encoded
-    resume: (
-        bytes | None
-    )  # set when a wait of this segment has ended: encoded value (payload; null for a timer)
+    # Set after a wait has ended: the encoded payload, or null for a timer.
+    resume: bytes | None
     idempotency_key: str
     deadline_s: float | None  # start to close, relative seconds
     heartbeat: bytes | None = None  # details of the previous attempt's last heartbeat
-    trace: str = ""  # of the execution, a text of the cluster's own; "": it is not traced
-    level: int = 1  # feature level of the cluster: below 2, results are for release 0.1.0 too
-    has_new_inputs: bool = False  # of a fork: `state` was begun with others; from feature level 15 on
-    stops: TaskBreakpoints | None = None  # from feature level 17 on
+    trace: str = ""  # The execution's trace context in an internal format. "" if not traced.
+    level: int = 1  # The cluster feature level. Below 2, release 0.1.0 must be able to read results.
+    has_new_inputs: bool = False  # In a fork: `state` was built from other inputs. Since feature level 15.
+    stops: TaskBreakpoints | None = None  # Since feature level 17.
 
 
 def steps_to_run(task: Task, steps: tuple[int, ...]) -> tuple[int, ...]:
-    """Of the steps of its segment. After a migration it may bring the results of the first ones: these have run."""
+    """Return the segment's steps that still have to run.
+
+    After a migration, the task may include results for the first steps, which have already run.
+    """
     if len(steps) == 1 or task.inputs.keys().isdisjoint(steps):
         return steps
     return steps[1 + max(at for at, step in enumerate(steps) if step in task.inputs) :]
 
 
 class StepError(Struct, frozen=True, array_like=True):
-    """Why a step failed. `node` is the step's id; `message` the full text that a user sees.
+    """A step failure. `node` is the step ID, and `message` is the full text that users see.
 
-    Of what failed in a loop, in the log from feature level 2 on: `item`, how the item begins; `path`, its place in each
-    loop around; and `place`, the same with the steps' names: `share[137]`, `orders[2].share[7]`.
+    Three fields describe a failure inside a loop, and are logged since feature level 2. `item` is a preview of the
+    item. `path` is its index in each enclosing loop. `place` is the path with step names, such as `share[137]` or
+    `orders[2].share[7]`.
     """
 
     code: str
@@ -109,60 +117,61 @@ class StepError(Struct, frozen=True, array_like=True):
     item: str = ""
     path: tuple[int, ...] = ()
     place: str = ""
-    in_doubt: bool | None = None  # whether a write may have taken effect; None: `code` decides. From level 20
+    # Whether a write may have taken effect. If None, `code` decides. Since feature level 20.
+    in_doubt: bool | None = None
 
 
 class ApprovalPrompt(Struct, frozen=True, array_like=True):
-    """What an approval shows to people, as it was when it began to wait, and whom it tells when. Values are encoded."""
+    """The content, reminders and escalation of an approval, fixed when it starts waiting. Values are encoded."""
 
     title: bytes | None
-    values: list[bytes]  # its text, then what it shows
-    names: tuple[str, ...]  # of what it shows
-    remind_s: float = 0.0  # 0: never
+    values: list[bytes]  # The text, followed by the displayed values.
+    names: tuple[str, ...]  # The names of the displayed values.
+    remind_s: float = 0.0  # 0 means never.
     escalate_s: float = 0.0
-    deputies: tuple[str, ...] = ()  # who may answer too after `escalate_s`; (): nobody
+    deputies: tuple[str, ...] = ()  # Additional approvers after `escalate_s`.
 
 
 BUILT_IN_CLASSES: Final = ("health", "payment", "personal")
 
 
 class WorkflowClassification(Struct, frozen=True, array_like=True):
-    """What a workflow says of the people in its values. Classes are sorted."""
+    """The data subjects and data classes that a workflow declares. Data classes are sorted."""
 
-    subjects: tuple[str, ...] = ()  # expressions of `inputs`; `context` is the same
-    inputs: dict[str, tuple[str, ...]] = {}  # by name; "*": of every input
-    steps: dict[
-        str, tuple[str, ...]
-    ] = {}  # by id: what a step brings in, also by the signal that it waits for
-    hosts: dict[str, str] = {}  # by id: where a step sends something marked to, if the host is written out
-    is_sure: bool = True  # False: only steps have a `class`; those that the tenant lacks are an editor's keys
+    subjects: tuple[str, ...] = ()  # Expressions over `inputs`, or its alias `context`.
+    inputs: dict[str, tuple[str, ...]] = {}  # By input name. "*" applies to every input.
+    # By step ID: the data classes that the step introduces, including through a signal.
+    steps: dict[str, tuple[str, ...]] = {}
+    hosts: dict[str, str] = {}  # By step ID: the host that receives classified data, if it is a literal.
+    # False if only steps have a `class`. Classes that the tenant lacks then count as editor data.
+    is_sure: bool = True
 
 
 class NewDataKey(Struct, frozen=True, array_like=True, gc=False):
-    """A row of keys, from whoever has sealed the first values under it."""
+    """A new row of the key table, reported by the node that encrypted the first values with it."""
 
     id: bytes
     seed: bytes
-    subjects: bytes = b""  # digests, joined
+    subjects: bytes = b""  # Concatenated digests.
     classes: tuple[str, ...] = ()
-    uploads: tuple[bytes, ...] = ()  # payloads that its values came as
-    follows: bytes = b""  # the row that its inputs were under, if they may be about all who are in that
+    uploads: tuple[bytes, ...] = ()  # The payloads in which its values were uploaded.
+    follows: bytes = b""  # The key row of its inputs, if they may concern all subjects of that row.
 
     def __repr__(self) -> str:
         return f"NewKey({self.id.hex()})"
 
 
 class ClassifiedDataUse(Struct, frozen=True, array_like=True):
-    """What a task has done with marked values, where the rows of its execution do not say so yet."""
+    """A task's use of classified data that the key rows of its execution do not record yet."""
 
-    classes: tuple[str, ...] = ()  # that it has sealed with
-    hosts: tuple[str, ...] = ()  # that it has sent them to
-    items: list[tuple[bytes, bytes]] = []  # (row, subjects) of the items of its loop
-    seed: bytes = b""  # for an execution that has no row, and is about to start one that has
+    classes: tuple[str, ...] = ()  # The data classes that it encrypted with.
+    hosts: tuple[str, ...] = ()  # The hosts that it sent the data to.
+    items: list[tuple[bytes, bytes]] = []  # (key row, subjects) of each loop item.
+    seed: bytes = b""  # Set if an execution without a key row is about to start one that has a row.
 
 
 class Wait(Struct, frozen=True, array_like=True):
-    """A step that cannot go on before something outside happens."""
+    """A step's request to wait for an external event."""
 
     step: int
     kind: str  # timer | signal | until | child | cache_get | cache_set | cache_delete | rate | breakpoint
@@ -170,68 +179,67 @@ class Wait(Struct, frozen=True, array_like=True):
     until: float | None = None  # unix seconds
     name: str | None = None
     data: bytes | None = None
-    ask: ApprovalPrompt | None = None  # of an approval; in the log from feature level 6 on
-    key: NewDataKey | None = None  # of the execution that it starts; from feature level 8 on
+    ask: ApprovalPrompt | None = None  # Set for an approval. Logged since feature level 6.
+    key: NewDataKey | None = None  # The key of the child execution. Since feature level 8.
 
 
 class Spawn(Struct, frozen=True, array_like=True):
-    """A loop step asks for its body to run once per item."""
+    """A loop step's request to run its body once for each item."""
 
     step: int
     items: list[bytes]
     max_concurrency: int
     tolerated_failures: int
     carry: bytes | None = (
-        None  # given back with the results: `resume` is [carry, results, failed count, last error]
+        None  # Returned with the results: `resume` is [carry, results, failed count, last error].
     )
     digest: bytes = (
-        b""  # of items that may go on where a failed loop ended; in the log from feature level 2 on
+        b""  # Identifies the items, so that a failed loop can resume. Logged since feature level 2.
     )
-    is_bare: bool = (
-        False  # items are without their `outer`, which is the item of the loop around; from level 3 on
-    )
-    keys: dict[str, list[str]] | None = None  # each item's policy keys, by expression; from level 20 on
+    is_bare: bool = False  # Items omit `outer`, the enclosing loop's item. Since feature level 3.
+    # Each item's policy keys, by expression. Since feature level 20.
+    keys: dict[str, list[str]] | None = None
 
 
 class AttemptOccupancy(Struct, frozen=True, array_like=True, gc=False):
-    """What an attempt kept from others. The coordinator says so, and no runner."""
+    """The capacity that an attempt occupied. The coordinator records it, never a runner."""
 
-    kind: str  # the label `class` of its node
-    held_us: (
-        UsageAmount  # without `size`: a slot's time; of a step that awaits beside others, its processor time
-    )
+    kind: str  # The `class` label of its node.
+    held_us: UsageAmount  # Without `size`, this is slot time, or CPU time for a concurrent async step.
     size: ResourceSize | None = None
-    is_lost: bool = False  # it ended without a result
+    is_lost: bool = False  # The attempt ended without a result.
 
 
 REGION_WAIT_METER: Final = "=regions"
-"""Among meters, from feature level 19 on: microseconds that the attempt has waited for other regions. The coordinator
-says so, and no step can give the name."""
+"""The meter for the microseconds that an attempt waited for other regions, since feature level 19.
+
+The coordinator records it. Steps cannot use this name.
+"""
 
 
 class Usage(Struct, frozen=True, array_like=True, gc=False):
-    """What an attempt used, as its runner measured it."""
+    """The resource usage of an attempt, as measured by its runner."""
 
     wall_us: UsageAmount = 0
-    cpu_us: UsageAmount = 0  # of a step that awaits: its own turns on the event loop, not what it waited
-    memory_peak_bytes: UsageAmount = (
-        0  # of its runner's process meanwhile; 0: it was too short to be measured
-    )
-    bytes_in: UsageAmount = 0  # of the values that it was given, encoded
-    bytes_out: UsageAmount = 0  # of its results
+    cpu_us: UsageAmount = 0  # For an async step, only its own time on the event loop.
+    # The runner process's peak. 0 if the attempt was too short to measure.
+    memory_peak_bytes: UsageAmount = 0
+    bytes_in: UsageAmount = 0  # The encoded size of its inputs.
+    bytes_out: UsageAmount = 0  # The encoded size of its results.
     calls: UsageAmount = 0  # requests of `http` steps
-    meters: tuple[tuple[str, float], ...] = ()  # what it bought elsewhere; from level 14 on, as the next
-    occupied: tuple[AttemptOccupancy, ...] = ()  # in the journal; several where it is a sum
-    input_hash: str = ""  # in hex, of what a step that reads has asked for (asked.py); from level 18 on
+    meters: tuple[tuple[str, float], ...] = ()  # Usage of paid external services. Since feature level 14.
+    # In the journal since feature level 14. A sum can have several.
+    occupied: tuple[AttemptOccupancy, ...] = ()
+    input_hash: str = ""  # The hex hash of a read step's request (`input_digest.py`). Since feature level 18.
 
     @property
     def metered(self) -> tuple[tuple[str, float], ...]:
-        """The meters that steps have told."""
+        """Return the meters that steps reported."""
         return tuple([each for each in self.meters if each[0] != REGION_WAIT_METER])
 
 
 class SegmentResult(Struct, frozen=True, array_like=True):
-    """What came of a task. With `error`, and at a breakpoint, outputs has the steps that finished before it."""
+    """The result of a task. After an error or at a breakpoint, `outputs` holds the steps that finished earlier."""
 
     outputs: dict[int, bytes]  # step index -> encoded result of every step that ran
     live: tuple[int, ...]  # indices of live edges that leave the segment
@@ -242,12 +250,11 @@ class SegmentResult(Struct, frozen=True, array_like=True):
     spawn: Spawn | None = None
     usage: Usage | None = None
     retry_after_s: int = (
-        0  # with `error`: no sooner, says whoever refused; in the log from feature level 2 on
+        0  # The minimum retry delay that the rejecting service set. Logged since feature level 2.
     )
-    marked: ClassifiedDataUse | None = None  # from feature level 8 on
-    problems: tuple[
-        tuple[str, str], ...
-    ] = ()  # (breakpoint, why its condition has no answer); never in the log
+    marked: ClassifiedDataUse | None = None  # Since feature level 8.
+    # (breakpoint ID, error of its condition). Never logged.
+    problems: tuple[tuple[str, str], ...] = ()
 
 
 class Edge(Struct, frozen=True, array_like=True):
@@ -261,7 +268,7 @@ class Edge(Struct, frozen=True, array_like=True):
 
 
 class RetryPolicy(Struct, frozen=True, array_like=True):
-    """How a failed attempt is followed by another one."""
+    """The rules for retrying a failed attempt."""
 
     max_attempts: int = 1
     initial_interval_s: float = 1.0
@@ -269,30 +276,29 @@ class RetryPolicy(Struct, frozen=True, array_like=True):
     multiplier: float = 2.0
     jitter: float = 1.0  # share of the delay that is random, 0 to 1
     non_retryable: tuple[str, ...] = ()
-    retry_on: tuple[
-        str, ...
-    ] = ()  # parts of codes or texts; when there are any, only such errors are retried
+    # If set, only errors whose code or message contains one of these are retried.
+    retry_on: tuple[str, ...] = ()
     backoff: str = "exponential"  # exponential | linear
 
 
 class Fairness(Struct, frozen=True, array_like=True):
-    """Whose share of a queue a step takes. `key`: an expression; None: that of the tenant."""
+    """The fair share of a queue that a step counts against. `key` is an expression, or None for the tenant."""
 
     key: str | None = None
     weight: float = 1.0
 
 
 class Concurrency(Struct, frozen=True, array_like=True):
-    """How many steps with one key may be under way at once in the cluster. `key` None: this step of this workflow."""
+    """A cluster-wide limit on running steps with the same key. Without `key`, it covers this workflow step."""
 
     max: int
     key: str | None = None
     on_full: str = "queue"  # queue | cancel_oldest | reject
-    scope: str | None = None  # workflow | tenant; from feature level 20 on
+    scope: str | None = None  # workflow | tenant. Since feature level 20.
 
 
 class RateLimit(Struct, frozen=True, array_like=True):
-    """How often attempts with one key may begin: `per_second` in the long run, `burst` at once."""
+    """A rate limit for attempts with the same key: `per_second` on average, and `burst` at once."""
 
     per_second: float
     key: str | None = None
@@ -300,10 +306,10 @@ class RateLimit(Struct, frozen=True, array_like=True):
 
 
 class Resources(Struct, frozen=True, array_like=True):
-    """What a step asks for. It has a runner to itself."""
+    """The resources that a step requests. Such a step gets a dedicated runner."""
 
     size: ResourceSize
-    memory_max: int  # up to which its memory is doubled after `out_of_memory`; at least that of `size`
+    memory_max: int  # The limit for doubling memory after `out_of_memory`. At least `size.memory`.
 
 
 class StepPolicy(Struct, frozen=True, array_like=True):
@@ -317,14 +323,12 @@ class StepPolicy(Struct, frozen=True, array_like=True):
     labels: dict[str, str] = {}
     priority: int | None = None
     effect: str | None = None
-    on_exhausted: str = (
-        "fail"  # fail | pause | dead_letter; with the last two it waits until somebody decides
-    )
+    on_exhausted: str = "fail"  # fail | pause | dead_letter. The last two wait for an operator.
     fairness: Fairness | None = None
     concurrency: Concurrency | None = None
     rate: RateLimit | None = None
-    hedge: bool = False  # a second worker may get it when it takes unusually long; never for a write
-    resources: Resources | None = None  # from feature level 14 on
+    hedge: bool = False  # A slow attempt may also be sent to a second worker. Never for a write.
+    resources: Resources | None = None  # Since feature level 14.
 
 
 class SegmentPlan(Struct, frozen=True, array_like=True):
@@ -332,21 +336,22 @@ class SegmentPlan(Struct, frozen=True, array_like=True):
 
     index: int
     steps: tuple[int, ...]
-    effect: str  # pure | read | write | wait: class of the strongest step in it
+    effect: str  # pure | read | write | wait: the strongest effect of its steps.
     edges_in: tuple[int, ...]
     edges_out: tuple[int, ...]
     needs: tuple[int, ...]  # indices of steps outside this segment whose outputs are sent along
-    shared_state: bool  # level 1: the blob of the previous segment is passed on
-    body: int | None = None  # index of the body that this segment's Spawn runs, or its approval's reminders
+    shared_state: bool  # Whether it receives the shared state of the previous segment.
+    body: int | None = None  # The index of the body that its loop or its approval's reminders run.
     scope: int = 0  # 0 = root, else the body it belongs to
     policy: StepPolicy | None = None
-    error_edges: tuple[int, ...] = ()  # go live when the last step has finally failed, which is then handled
-    package: str = ""  # the pin of its last step, which alone can have one; from level 11 on
-    repeatable: bool = False  # the other side recognises the key of its write; from level 11 on
+    # These become live, and handle the error, when the last step fails for good.
+    error_edges: tuple[int, ...] = ()
+    package: str = ""  # The pin of its last step, the only one that can have one. Since feature level 11.
+    repeatable: bool = False  # The remote system honors the write's idempotency key. Since feature level 11.
 
 
 class BodyPlan(Struct, frozen=True, array_like=True):
-    """The steps behind a loop's item port: a scope of its own that runs once per item."""
+    """The steps downstream of a loop's item port. They form a separate scope that runs once per item."""
 
     index: int
     segments: tuple[int, ...]
@@ -357,14 +362,14 @@ class BodyPlan(Struct, frozen=True, array_like=True):
 
 
 class ApproverRequirements(Struct, frozen=True, array_like=True):
-    """Who has to decide an `approval` step, beside what its approvers say."""
+    """The requirements of an `approval` step in addition to its list of approvers."""
 
-    needed: int = 1  # so many different people have to agree
-    not_starter: bool = False  # none of them has started the execution
+    needed: int = 1  # The number of distinct people who must approve.
+    not_starter: bool = False  # The execution's initiator may not approve.
 
 
 class ControlPlan(Struct, frozen=True, array_like=True):
-    """What a coordinator needs of a plan; holds no step data."""
+    """The part of a plan that a coordinator needs. It holds no step data."""
 
     hash: bytes
     level: int
@@ -373,13 +378,13 @@ class ControlPlan(Struct, frozen=True, array_like=True):
     segments: tuple[SegmentPlan, ...]
     edges: tuple[Edge, ...]
     bodies: tuple[BodyPlan, ...]
-    terminals: tuple[int, ...]  # final output = that of the first of these that has one
+    terminals: tuple[int, ...]  # The first of these with a result provides the final output.
     max_execution_time_s: float | None
-    concurrency: Concurrency | None = None  # of whole executions
+    concurrency: Concurrency | None = None  # Applies to whole executions.
     rate: RateLimit | None = None
-    deciders: dict[
-        int, ApproverRequirements
-    ] = {}  # by step: approvals that ask for more than one decision; from level 5 on
-    marks: WorkflowClassification | None = None  # None: it has no `class` and no `subject`; from level 8 on
-    packages: tuple[str, ...] = ()  # pins, sorted; from level 11 on
-    connections: tuple[str, ...] = ()  # that steps name, also as the `client` of `http`; from level 11 on
+    # By step, for approvals with non-default requirements. Since feature level 5.
+    deciders: dict[int, ApproverRequirements] = {}
+    marks: WorkflowClassification | None = None  # None without `class` and `subject`. Since feature level 8.
+    packages: tuple[str, ...] = ()  # Sorted pins. Since feature level 11.
+    # The connections that steps name, including `client` of `http`. Since feature level 11.
+    connections: tuple[str, ...] = ()

@@ -1,12 +1,13 @@
-"""Compiling a definition into a plan: in which units its steps are handed out, and what orders them.
+"""Compiles a definition into a plan, which groups steps into units of dispatch and orders those units.
 
-A segment is a run of pure steps ended by at most one read or write step; nothing is fused after an effect, so a
-runner that dies repeats no effect. A wait step starts a segment of its own, which pure steps may follow: when the
-wait is over the segment is handed out again, and nothing is re-run.
+A segment is a sequence of pure steps that ends with at most one read or write step. Nothing is fused after an effect,
+so a runner crash in a later step cannot repeat the effect. A wait step starts a new segment, and pure steps may follow
+it. When the wait ends, the segment is dispatched again and no step is rerun.
 
-Level 1 is a chain of segments in the original's order, because counters, variables and `node.x` references make that
-order visible; the shared state travels along. At level 2 steps depend on what feeds them and on what they refer to,
-everything else runs in parallel, and a segment is a chain of steps that nothing else touches.
+In language version 1, segments form a chain in the original Go engine's order, because counters, variables and `node.x`
+references make that order observable. The shared state is passed along the chain. In version 2, a step depends only on
+its incoming edges and its references, and everything else runs in parallel. A segment is then a chain of steps that no
+other step connects to.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from node.language.v2.steps.approval_decisions import approver_requirements_of
 from node.language.values import Value
 
 _CONTEXT_TYPES: Final = frozenset({"context_variable", "context_constant"})
-_UNKNOWN_EFFECT: Final = "write"  # a type that this process does not know may do anything
+_UNKNOWN_EFFECT: Final = "write"  # An unknown step type may do anything.
 
 
 InputsOf = Callable[[Sequence[tuple[str, str | None]], Mapping[str, Value]], list[Value] | None]
@@ -48,17 +49,17 @@ InputsOf = Callable[[Sequence[tuple[str, str | None]], Mapping[str, Value]], lis
 
 @dataclass(frozen=True, slots=True)
 class StepPlan:
-    """A step at its place in the plan. `index` counts in the order of execution."""
+    """A step in a plan. `index` is its position in execution order."""
 
     index: int
     id: str
     type: str
     step: Step
-    step_type: StepType | None  # None: nothing registered under that name
+    step_type: StepType | None  # None if the type is not registered.
     effect: str
     sources: tuple[tuple[str, str | None], ...]  # (id, handle) in edge order
     inputs_of: InputsOf = (
-        inputs_of  # the run rule of the level: inputs from sources and results, None when skipped
+        inputs_of  # The language version's rule for gathering inputs. It returns None to skip the step.
     )
 
 
@@ -74,16 +75,15 @@ class Plan:
     edges: tuple[Edge, ...]
     bodies: tuple[BodyPlan, ...]
     terminals: tuple[int, ...]
-    exits: Mapping[
-        int, tuple[tuple[int, int, str | None], ...]
-    ]  # segment -> (edge, source step, handle): level 2
+    # Version 2 only: segment -> (edge, source step, handle).
+    exits: Mapping[int, tuple[tuple[int, int, str | None], ...]]
     max_execution_time_s: float | None
     definition: Definition = field(repr=False)
-    state_uses: tuple[StateUse, ...] = ()  # level 2, in the order of the steps
+    state_uses: tuple[StateUse, ...] = ()  # Version 2 only, in step order.
 
     @cached_property
     def async_segments(self) -> frozenset[int]:
-        """Segments with a step that awaits; all others have a synchronous way through."""
+        """Return the segments that contain an async step. All others can run synchronously."""
         return frozenset(
             segment.index
             for segment in self.segments
@@ -92,12 +92,12 @@ class Plan:
 
     @cached_property
     def needs_loop(self) -> bool:
-        """Whether running the whole plan involves awaiting anything."""
+        """Return whether running the whole plan needs an event loop."""
         return bool(self.async_segments) or any(segment.effect == "wait" for segment in self.segments)
 
     @cached_property
     def classification(self) -> WorkflowClassification | None:
-        """What its `class` and `subject` come to; None: they mark nothing."""
+        """Return the classification that results from `class` and `subject`, or None if nothing is classified."""
         return compute_classification(self)
 
     def _is_async(self, index: int) -> bool:
@@ -105,7 +105,7 @@ class Plan:
         return step_type is not None and step_type.is_async
 
     def control(self) -> ControlPlan:
-        """The part that a coordinator needs: no step data."""
+        """Return the part of the plan that a coordinator needs, without step data."""
         return ControlPlan(
             hash=self.hash,
             level=self.level,
@@ -134,9 +134,9 @@ class Plan:
 
 
 def compile_plan(definition: Definition, settings: Settings | None = None) -> Plan:
-    """The plan of a definition. Raises GraphInvalid when its graph cannot run.
+    """Compile a definition into a plan. Raises `GraphInvalid` if its graph cannot run.
 
-    `settings` only gives the time that a level-1 execution may take.
+    `settings` supplies only the execution time limit for language version 1.
     """
     if definition.level == 1:
         seconds = (settings or Settings()).max_execution_time_ns / 1e9
@@ -199,7 +199,7 @@ def _compile_level2(definition: Definition) -> Plan:
 def _finalize_segments(
     segments: Sequence[SegmentPlan], steps: Sequence[StepPlan], definition: Definition
 ) -> tuple[SegmentPlan, ...]:
-    """With what the type of the last step says of each, and with the workflow's labels."""
+    """Add the workflow's labels to each segment, and the `package` and `repeatable` of its last step."""
     found = list(segments)
     for segment in segments:
         last = definition.type_of(steps[segment.steps[-1]].step)
@@ -240,13 +240,13 @@ def _effect(step: Step, step_type: StepType | None) -> str:
 
 
 def _terminals(definition: Definition, steps: Sequence[StepPlan]) -> tuple[int, ...]:
-    """Steps that no edge leaves, in the order of execution; context steps only after all others."""
+    """Return the steps without outgoing edges in execution order, with context steps last."""
     inner = {edge.source for edge in definition.edges}
     ends = [step for step in steps if step.id not in inner]
     return tuple(step.index for step in sorted(ends, key=lambda step: step.type in _CONTEXT_TYPES))
 
 
-# --- level 1: a chain -----------------------------------------------------------------------------------------
+# --- Language version 1: a chain of segments ----------------------------------------------------------------
 
 
 def _chain(
@@ -282,10 +282,11 @@ def _chain(
 
 
 def _split_into_segments(definition: Definition, steps: Sequence[StepPlan]) -> list[list[int]]:
-    """Steps in groups, cut behind effects, before waits, and between a wait and an effect.
+    """Group steps into segments, splitting after effects, before waits, and between a wait and an effect.
 
-    A pure step with a policy of its own stands alone: the policy is about it. So does any step with `resources`:
-    they are reserved and paid for while it runs, and the steps before it are not run again with more memory.
+    A pure step with a policy gets its own segment, because the policy applies only to that step. So does any step with
+    `resources`. They are reserved and billed only while it runs, and a retry with more memory must not rerun earlier
+    steps.
     """
     groups: list[list[int]] = []
     is_open = False
@@ -307,7 +308,7 @@ def _strongest_effect(steps: Sequence[StepPlan], group: Sequence[int]) -> str:
 
 
 def _policy(steps: Sequence[StepPlan], group: Sequence[int]) -> StepPolicy | None:
-    """The policy of the segment's effectful step; of a pure one, that of its first step that has one."""
+    """Return the policy of the segment's effectful step, or the first policy in a pure segment."""
     effectful = [index for index in group if steps[index].effect != "pure"]
     return next(
         (policy for index in effectful or group if (policy := steps[index].step.policy) is not None), None

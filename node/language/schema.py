@@ -1,14 +1,18 @@
-"""The JSON Schema (2020-12) of payloads of both levels, made from the tables that the loaders go by.
+"""Builds the JSON Schema (2020-12) for both language versions from the tables that the loaders use.
 
-It is for editors and generators: field names, kinds, defaults, choices. The loaders decide: they also read keys of
-level 1 in any case, infer types, compile expressions and look at the graph, which no schema can.
+The schema gives editors and generators the field names, types, defaults and choices. The loaders remain authoritative.
+They also match version 1 keys case-insensitively, infer types, compile expressions and check the graph, which a schema
+cannot do.
 
-Keywords for forms, on the fields of a step's data:
-- `x-takes`: `expression`, `template` (a value, in which `{{ }}` may stand) or `plain`.
-- `x-choices`: the values that work, of a field that loads with others too.
-- `x-rare`: few need it. `x-file`: it takes a file. `x-input`: an edge fills it, where there is one.
-- `x-code`: the other side runs it. `x-connection`: it names a connection of this type. Both are `plain`.
-- `x-open`, on the data of a step in Python: whether the function may read fields of any name.
+These keywords on the fields of a step's data support forms:
+- `x-takes`: `expression`, `template` (a value that may contain `{{ }}`) or `plain`.
+- `x-choices`: the values that work, for a field that also loads with other values.
+- `x-rare`: the field is rarely needed.
+- `x-file`: the field takes a file.
+- `x-input`: an incoming edge, if there is one, fills the field.
+- `x-code`: the remote system runs the value as code. The field is `plain`.
+- `x-connection`: the field names a connection of this type, and is `plain`.
+- `x-open`, on the data of a Python step: whether the function may read fields of any name.
 """
 
 from __future__ import annotations
@@ -99,7 +103,7 @@ _KINDS: Final[Mapping[str, Json]] = {
     "lines": {"type": "array", "items": {"type": "integer", "not": {"const": 0}}},
     "time": {"type": ["string", "number"], "examples": ["2026-01-31T12:00:00Z", 1769860800]},
 }
-"""Kinds of level 2 (workflow/level2/shapes.py)."""
+"""The schemas of the version 2 field kinds in node/language/v2/shapes.py."""
 
 _LEVEL1_KINDS: Final[Mapping[str, Json]] = {
     "string": _TEXT,
@@ -121,7 +125,7 @@ _FORM_KEYWORDS: Final = ("description", "default", "x-choices", "x-file", "x-inp
 
 @cache
 def workflow_schema() -> Json:
-    """The schema of a payload. One object, made once: do not change it."""
+    """Return the JSON Schema of a workflow. The result is cached, so do not modify it."""
     return {
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "$id": SCHEMA_ID,
@@ -146,9 +150,10 @@ def workflow_schema() -> Json:
 
 
 def with_custom_types(schema: Json, custom_types: Mapping[str, Mapping[str, Any]]) -> Json:
-    """A copy that knows these step types in Python, as `GET /v1/step-types` tells of them.
+    """Return the schema extended with Python step types, given in the format of `GET /v1/step-types`.
 
-    The fields of a module's are offered and not demanded, as they keep no workflow from running; a package's are.
+    The fields of a package's step type are enforced. Those of a module's step type are only suggested, because they
+    never prevent a workflow from running.
     """
     if not custom_types:
         return schema
@@ -172,7 +177,7 @@ def with_custom_types(schema: Json, custom_types: Mapping[str, Mapping[str, Any]
 
 
 def _with_templates(whole: Json) -> Json:
-    """The schema of an object or array, with a template allowed for each of its parts that is not fixed."""
+    """Return an object or array schema that also allows a template for each part that is not fixed."""
     parts = {
         key: _or_template(whole[key])
         for key in ("items", "additionalProperties")
@@ -195,7 +200,7 @@ def _or_template(field: Json) -> Json:
 
 
 def _with_descriptions(record: Json, texts: Mapping[str, str]) -> Json:
-    """The schema of an object, with a description of each field."""
+    """Add a description to each field of an object schema."""
     fields = {name: {**field, "description": texts[name]} for name, field in record["properties"].items()}
     return {**record, "properties": fields}
 
@@ -207,11 +212,13 @@ def _nullable(schema: Json) -> Json:
     return {**schema, "type": [*([kind] if isinstance(kind, str) else kind), "null"]}
 
 
-# --- level 1 --------------------------------------------------------------------------------------------------
+# --- Language version 1 -------------------------------------------------------------------------------------
 
 
 def _level1() -> Json:
-    """As lenient as the original: anything may be missing or null, and keys of other names are passed over."""
+    """Return the lenient version 1 schema. As in Go, any field may be missing or null, and unknown keys are
+    ignored.
+    """
     node: Json = {
         "type": ["object", "null"],
         "properties": {
@@ -273,11 +280,11 @@ def _level1_field(name: str, field: Field) -> Json:
     )
 
 
-# --- level 2 --------------------------------------------------------------------------------------------------
+# --- Language version 2 -------------------------------------------------------------------------------------
 
 
 def _level2() -> Json:
-    """Strict: unknown fields of a step's data are refused."""
+    """Return the strict version 2 schema, which rejects unknown fields in a step's data."""
     node: Json = {
         "type": "object",
         "properties": {
@@ -352,7 +359,9 @@ def _facts() -> Json:
 
 
 def _or_editor_data(schema: Json) -> Json:
-    """Offered and not demanded: a key of this name that is no mark may load (workflow/classes/written.py)."""
+    """Suggest a schema without enforcing it, because the key may hold editor data
+    (node/language/classification/declarations.py).
+    """
     return {"anyOf": [schema, {}]}
 
 
@@ -404,7 +413,7 @@ def _level2_field(field: DataField, note: FieldDoc) -> Json:
     return schema | (note._replace(choices=()) if field.choices else note).keywords(takes)
 
 
-# --- both -----------------------------------------------------------------------------------------------------
+# --- Both language versions ---------------------------------------------------------------------------------
 
 
 def _inputs() -> Json:
@@ -416,7 +425,7 @@ def _inputs() -> Json:
 
 
 def field_schema() -> Json:
-    """Of one declared input."""
+    """Return the JSON Schema of one input declaration."""
     short: Json = {"maxLength": inputs.title_chars_max}
     declared = {
         "type": "object",

@@ -1,27 +1,26 @@
-"""The value model of the original engine: what may travel between steps, and how it looks as text.
+"""Defines the values that can pass between steps, and their text and JSON forms.
 
-The original is written in Go and keeps Go's dynamic types between steps; JSON hides them, but steps and
-expressions look at them. Python carriers:
+The original Go engine preserves Go's dynamic types between steps. JSON hides these types, but steps and expressions
+depend on them. They map to Python as follows:
 
-| Go type                     | carrier here                                             |
-| --------------------------- | -------------------------------------------------------- |
-| float64                     | float                                                    |
-| int                         | int (never bool)                                         |
-| int64                       | Int64                                                    |
-| json.Number                 | JsonNumber (deliberately no str)                         |
-| string, bool, nil           | str, bool, None                                          |
-| []interface {}              | list; a nil slice (JSON null) is a NilSlice              |
-| map[string]interface {}     | dict                                                     |
-| time.Time                   | aware datetime                                           |
-| []map[string]interface {}   | MapSlice                                                 |
-| map[string][]interface {}   | SliceMap                                                 |
-| []string                    | StringSlice                                              |
-| *string                     | StringPtr                                                |
-| none                        | Bytes: language level 2 and Python steps have files      |
+    Go type                      Python type
+    float64                      float
+    int                          int (never bool)
+    int64                        Int64
+    json.Number                  JsonNumber (deliberately not a str)
+    string, bool, nil            str, bool, None
+    []interface {}               list; a nil slice (JSON null) is a NilSlice
+    map[string]interface {}      dict
+    time.Time                    aware datetime
+    []map[string]interface {}    MapSlice
+    map[string][]interface {}    SliceMap
+    []string                     StringSlice
+    *string                      StringPtr
+    (none)                       Bytes, for files in language version 2 and Python steps
 
-The four before the last are opaque: no list, no dict, so steps and expressions cannot look into them by accident.
-Strings are str without lone surrogates; where the original counts bytes, use byte_len.
-Nothing here reads a clock, and nothing changes a value that it is given.
+`MapSlice`, `SliceMap`, `StringSlice` and `StringPtr` are opaque. They are not lists or dicts, so steps and expressions
+cannot look inside them by accident. Strings contain no lone surrogates. Use `byte_len` wherever the Go engine counts
+bytes. No function here reads a clock or modifies its arguments.
 """
 
 from __future__ import annotations
@@ -38,9 +37,7 @@ from json.encoder import encode_basestring as _quote_json
 from typing import Any, Final, TypeAlias
 
 Value: TypeAlias = Any
-"""Any carrier of the table above. `Any`, because the union is recursive and every step function narrows it
-anyway.
-"""
+"""Any type in the table above. It is `Any` because the union is recursive and every step function narrows it."""
 
 
 class Int64(int):
@@ -144,7 +141,7 @@ class StringPtr:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Bytes:
-    """What is no text, as the content of a file; with its MIME type and the file's name where they are known."""
+    """Binary data, such as the content of a file, with an optional MIME type and file name."""
 
     data: bytes
     type: str | None = None
@@ -175,7 +172,7 @@ _TYPE_NAMES: dict[type, str] = {
 
 
 def type_name(value: Value) -> str:
-    """Go's name of the value's type, as it appears in error texts and in `original_type`."""
+    """Return Go's name for the value's type, as used in error messages and in `original_type`."""
     name = _TYPE_NAMES.get(type(value))
     if name is None:
         raise TypeError(f"{type(value).__name__} is not a value of the language")
@@ -186,9 +183,7 @@ def type_name(value: Value) -> str:
 
 
 def text_form(value: Value) -> str:
-    """The text of a value as Go's %v prints it: visible in group keys, join, contains, CSV and error
-    texts.
-    """
+    """Format a value like Go's `%v`. This form appears in group keys, `join`, `contains`, CSV and errors."""
     kind = type(value)
     if kind is str:
         return value  # type: ignore[no-any-return]
@@ -211,7 +206,7 @@ def text_form(value: Value) -> str:
     if kind is MapSlice or kind is StringSlice or kind is SliceMap:
         return text_form(value.items)
     if kind is StringPtr:
-        # Go prints an address here, different in each run; the text pointed to is the nearest fixed thing.
+        # Go prints a memory address that differs in each run. The string is the closest stable substitute.
         return "<nil>" if value.value is None else value.value
     if kind is Bytes:
         return json_form(value)
@@ -219,7 +214,7 @@ def text_form(value: Value) -> str:
 
 
 def _float_text(number: float) -> str:
-    """Go's %v of a float64: shortest digits; scientific when the exponent is below -4 or above 5."""
+    """Format a float like Go's `%v`: shortest digits, and scientific if the exponent is below -4 or above 5."""
     if number - number != 0.0:  # NaN or infinite
         if number != number:
             return "NaN"
@@ -238,7 +233,7 @@ def _float_text(number: float) -> str:
 
 
 def _decimal_parts(number: float) -> tuple[str, str, int]:
-    """Sign, shortest round-trip digits d1d2d3…, and the exponent e of d1.d2d3… x 10^e."""
+    """Return the sign, the shortest round-trip digits d1d2d3…, and the exponent e of d1.d2d3… x 10^e."""
     mantissa, _, power = f"{number!r}".partition("e")
     sign = ""
     if mantissa[0] == "-":
@@ -269,7 +264,7 @@ def _time_text(timestamp: datetime) -> str:
 
 
 def time_rfc3339(timestamp: datetime) -> str:
-    """RFC 3339 text with the shortest fraction, as Go writes a time in JSON."""
+    """Format a time as RFC 3339 with the shortest fraction, as Go does in JSON."""
     fraction = f".{timestamp.microsecond:06d}".rstrip("0") if timestamp.microsecond else ""
     zone = timestamp.strftime("%z")
     zone = "Z" if zone in ("+0000", "") else f"{zone[:3]}:{zone[3:5]}"
@@ -277,10 +272,10 @@ def time_rfc3339(timestamp: datetime) -> str:
 
 
 def json_form(value: Value, indent: str | None = None) -> str:
-    """The JSON text that Go's encoder writes: keys sorted, `<`, `>` and `&` escaped, floats in Go's form.
+    """Encode a value as Go's JSON encoder does: sorted keys, escaped `<`, `>` and `&`, and Go's float format.
 
-    `indent` is the text of one level ("  " for the pretty form). Raises ValueError with Go's text
-    (`json: unsupported value: NaN`) for numbers that JSON cannot write.
+    `indent` is the string for one level of indentation. For a non-finite number, raises `ValueError` with Go's message
+    (`json: unsupported value: NaN`).
     """
     parts: list[str] = []
     _write_json(value, parts.append, indent, "\n" if indent is not None else "")
@@ -357,7 +352,7 @@ _NEEDS_HTML_ESCAPE = re.compile("[<>&\u2028\u2029]")
 
 
 def json_string(text: str) -> str:
-    """A JSON string literal as Go's encoder writes it (HTML escapes on, other non-ASCII characters raw)."""
+    """Encode a JSON string as Go does, with HTML escapes and with other non-ASCII characters unescaped."""
     quoted: str = _quote_json(text)
     if _NEEDS_HTML_ESCAPE.search(quoted):
         quoted = quoted.translate(_HTML_ESCAPES)
@@ -365,8 +360,11 @@ def json_string(text: str) -> str:
 
 
 def to_int_if_exact(number: float) -> float | int:
-    """A float64 as the whole number that it is, for those who would write it with an exponent: 1e16 is
-    10000000000000000. Itself from 1e21 on, with a fraction, and where its shortest digits are not all of it."""
+    """Convert an integral float to int, so that 1e16 is written as 10000000000000000.
+
+    The float is returned unchanged if its magnitude is at least 1e21, it has a fraction, or its shortest digits are not
+    its exact value.
+    """
     if not -1e21 < number < 1e21 or not number.is_integer():
         return number
     whole = int(number)
@@ -378,7 +376,7 @@ def to_int_if_exact(number: float) -> float | int:
 
 
 def json_float(number: float) -> str:
-    """A JSON number as Go's encoder writes a float64. Raises ValueError for NaN and the infinities."""
+    """Encode a float as Go's JSON encoder does. Raises `ValueError` for NaN and infinity."""
     if number - number != 0.0:
         raise ValueError("json: unsupported value: " + _float_text(number))
     if -1e15 < number < 1e15 and number == int(number) and (number != 0.0 or math.copysign(1.0, number) > 0):
@@ -408,10 +406,10 @@ for _sign, _factor in (("", 1.0), ("+", 1.0), ("-", -1.0)):
 
 
 def parse_float(text: str) -> float | None:
-    """The float64 that Go's strconv.ParseFloat reads from `text`, or None where it reports an error.
+    """Parse a float like Go's `strconv.ParseFloat`, and return None where Go reports an error.
 
-    Accepts `5`, `.5`, `1e3`, `1_000`, `0x1p4`, and inf, infinity, nan in any case; no white space.
-    A number out of range is an error, as there.
+    Accepts `5`, `.5`, `1e3`, `1_000`, `0x1p4`, and inf, infinity and nan in any case. White space and out-of-range
+    numbers are errors.
     """
     if _DECIMAL.fullmatch(text):
         number = float(text)
@@ -425,7 +423,7 @@ def parse_float(text: str) -> float | None:
 
 
 def to_number(value: Value) -> float | None:
-    """Conversion to a number as expressions do it: float64, int, int64, and strings that parse; else None."""
+    """Convert a float, integer or numeric string to a float, as expressions do. Return None for other values."""
     kind = type(value)
     if kind is float:
         return value  # type: ignore[no-any-return]
@@ -437,19 +435,19 @@ def to_number(value: Value) -> float | None:
 
 
 def byte_len(text: str) -> int:
-    """Length in UTF-8 bytes: what the original calls the length of a string."""
+    """Return the length in UTF-8 bytes, which is how the original Go engine measures strings."""
     return len(text) if text.isascii() else len(text.encode("utf-8", "surrogatepass"))
 
 
-# --- JSON at the edge -------------------------------------------------------------------------------------
+# --- Conversion to and from JSON ----------------------------------------------------------------------------
 
 _FLOAT_NAMES = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
 
 
 def to_json(value: Value) -> Any:
-    """The value as plain Python data that any JSON encoder can write.
+    """Convert a value to plain Python data that any JSON encoder can write.
 
-    Integral floats stay floats; non-finite floats become {"$float": "NaN" | "Infinity" | "-Infinity"}.
+    Integral floats stay floats. Non-finite floats become `{"$float": "NaN" | "Infinity" | "-Infinity"}`.
     """
     kind = type(value)
     if kind is float:
@@ -496,7 +494,7 @@ _BYTES_KEYS: Final = frozenset({"$bytes", "type", "name"})
 
 
 def _bytes_of(shown: dict[str, Any]) -> Bytes | None:
-    """The bytes that an object with a key `$bytes` stands for; None: it only looks similar."""
+    """Decode an object with a `$bytes` key, or return None if it is not a valid encoding of `Bytes`."""
     text, kind, name = shown["$bytes"], shown.get("type"), shown.get("name")
     if not _BYTES_KEYS.issuperset(shown) or type(text) is not str:
         return None
@@ -518,21 +516,21 @@ def _json_number(text: str) -> Any:
 
 
 INTEGER_EXACT_MAX: Final = 2**53
-"""Beyond it float64 has no place for every whole number, and ids of 64 bits are common."""
+"""The limit above which float64 cannot represent every integer. Common 64-bit IDs exceed it."""
 INTEGER_DIGITS_MAX: Final = 1000
-"""Python itself writes and reads whole numbers of 4300 digits, and takes the square of their length for it."""
+"""The most digits in an integer. Python converts up to 4300 digits to and from text, in quadratic time."""
 _INTEGER_MAX: Final = 10**INTEGER_DIGITS_MAX
 
 
 def is_inexact(number: int) -> bool:
-    """Whether a whole number could lose digits as a float64."""
+    """Return whether an integer could lose digits as a float64."""
     return not -INTEGER_EXACT_MAX <= number <= INTEGER_EXACT_MAX
 
 
 def normalize_integer(number: int) -> float | int:
-    """A whole number as level 2 carries it: float64 as long as that has a place for each, then int.
+    """Return an integer as language version 2 stores it: a float up to `INTEGER_EXACT_MAX`, else an int.
 
-    Raises OverflowError past WHOLE_DIGITS_MAX.
+    Raises `OverflowError` if it has more than `INTEGER_DIGITS_MAX` digits.
     """
     if -INTEGER_EXACT_MAX <= number <= INTEGER_EXACT_MAX:
         return float(number)
@@ -544,7 +542,7 @@ def normalize_integer(number: int) -> float | int:
 
 
 def parse_big_integer(text: str) -> int | None:
-    """The number that a text of digits is where float64 could lose some of them; None for any other text."""
+    """Parse a string of digits that float64 might not hold exactly. Return None for any other string."""
     if len(text) > 15 and _MANY_DIGITS.fullmatch(text) and is_inexact(number := int(text)):
         return number
     return None
@@ -556,14 +554,14 @@ _WITHOUT_INTEGERS: Final = frozenset({float, str, bool, type(None)})
 
 
 def with_floats(value: Value) -> Value:
-    """The value with all its numbers as float64 and bytes as JSON shows them; the same object if nothing changes."""
+    """Convert all ints to floats and all `Bytes` to JSON objects. Return the same object if nothing changes."""
     kind = type(value)
     if kind is int:
         return float(value)
     if kind is Bytes:
         return _bytes_object(value)
     if kind is dict:
-        if _WITHOUT_INTEGERS.issuperset(map(type, value.values())):  # most objects, and much faster
+        if _WITHOUT_INTEGERS.issuperset(map(type, value.values())):  # Fast path for most objects.
             return value
         items = {key: with_floats(item) for key, item in value.items()}
         return items if any(items[key] is not item for key, item in value.items()) else value
@@ -576,11 +574,13 @@ def with_floats(value: Value) -> Value:
 
 
 def from_json(data: Any) -> Value:
-    """Plain JSON data as a value: numbers are float64, {"$float": "NaN"} is that number again, {"$bytes": …} is Bytes.
+    """Convert plain JSON data to a value.
 
-    Whole numbers that float64 may not hold stay what they are.
+    Numbers become floats, except for integers that float64 might not hold exactly. `{"$float": "NaN"}` becomes that
+    float, and `{"$bytes": …}` becomes `Bytes`.
 
-    Raises TypeError for what no JSON decoder returns, OverflowError for a whole number past WHOLE_DIGITS_MAX.
+    Raises `TypeError` for data that is not JSON, and `OverflowError` for an integer with more than `INTEGER_DIGITS_MAX`
+    digits.
     """
     kind = type(data)
     if kind is str or data is None or kind is bool or kind is float:

@@ -1,14 +1,23 @@
-"""The websocket mesh: how the nodes of a cluster talk, except for gossip's datagrams.
+"""The websocket mesh, which carries all traffic between nodes except gossip datagrams.
 
-One TCP port per node serves links (`/cluster/link`), gossip's streams (`/cluster/gossip`) and what others add with
-`Mesh.add_route` (joining). A *link* is one websocket between a pair of nodes for one class of traffic (`raft`, `task`,
-`api`), so that a big payload never delays a heartbeat. Not here: who is a member, certificates (`node/identity`), and
-what the frames mean.
+Each node has one TCP port for peer connections (`/cluster/link`), gossip streams (`/cluster/gossip`), and routes added
+with `Mesh.add_route`, such as joining. A *peer connection* is one websocket between two nodes for one traffic class
+(`raft`, `task` or `api`), so that a large payload never delays a heartbeat. This package does not handle membership,
+certificates (`node/identity`) or the meaning of frames.
 
-Read `mesh.py` first: who dials, who stays, who is told. Below it: `port.py` and `port_client.py` (the TCP port, and the
-way to those of others), `link.py` (one connection), `outbox.py` (what waits to be sent), `liveness.py` (is the other
-side there?), `wire.py` (bytes), `hello.py` (who may talk to whom), `glare.py` (both dialled). On top: `calls.py`
-(requests and answers), `raft_transport.py`, `gossip_streams.py` (faces that the libraries ask for).
+Start with `mesh.py`, which dials, accepts and tracks the connections. It builds on:
+
+    port.py, port_client.py  the cluster port's server and client
+    connection.py            one peer connection
+    send_queue.py            its outgoing frames
+    liveness.py              its failure detection
+    wire.py                  message framing
+    hello.py                 the handshake
+    dial_conflicts.py        resolution of simultaneous dials
+    admission.py             admission of peers just after startup
+
+`rpc.py` adds requests and responses on top. `raft_transport.py` and `gossip_streams.py` adapt the mesh to the Raft and
+gossip libraries.
 """
 
 from node.peers.gossip_streams import MeshStreams

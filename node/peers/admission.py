@@ -1,12 +1,12 @@
-"""Whom a node lets in that has just started, and cannot know yet who was removed while it was off. Pure.
+"""Decides which peers a node admits after startup, before it knows which nodes were removed while it was down.
 
-Until it knows, it takes no links and answers no questions of others, but for the raft links of those who vote by the
-log here: without them nobody would ever lead again after all nodes were off. Links that it dials itself are another
-matter: a node without a list of its own has to ask somebody. When no leader can be heard for `patience_s`, nobody
-knows better than the list that is here: then those who are on it come in.
+Until it knows, it accepts no connections or requests, except Raft connections from the voters in its own log. Without
+those, no leader could be elected after a full shutdown. Outgoing connections are allowed, because a node without a
+member list has to get one. If no leader is heard within `patience_s`, the local member list is the best information,
+and its members are admitted.
 
-A voter hears from its log. So other links that did not come up at the first try can wait for that: when all nodes start
-at once they would be refused again and again, each time after a TLS handshake, while the machines are busy.
+A voter learns about removals through Raft, so it delays redialling its other connections until then. When all nodes
+start together, those would otherwise be rejected repeatedly, each after a TLS handshake on a busy machine.
 """
 
 from __future__ import annotations
@@ -18,11 +18,13 @@ from typing import Final
 from node.peers.settings import TrafficClass
 
 ADMISSION_WAIT_S: Final = 5.0
-"""For a first word of a leader, from the moment in which the log is open."""
+"""The time to wait for a leader after the log has been opened."""
 
 
 class PeerAdmission:
-    """Asked at each hello and at each question. `begin` when the log is open, `open` when a leader has been heard."""
+    """Checks each handshake and request, without I/O. Call `begin` when the log is open, and `open` on
+    leader contact.
+    """
 
     def __init__(
         self,
@@ -33,8 +35,11 @@ class PeerAdmission:
         node_id: str = "",
         patience_s: float = ADMISSION_WAIT_S,
     ) -> None:
-        """`members`: ids by the list here; empty where there is none. `voters`: by the log here, empty before `begin`.
-        `node_id`: of this node."""
+        """Create the check for the node `node_id`.
+
+        `members` returns the local member list, which may be empty. `voters` returns the voters in the local log, and
+        is empty before `begin`.
+        """
         self._members = members
         self._voters = voters
         self._clock = clock
@@ -45,21 +50,21 @@ class PeerAdmission:
         self.is_open = False
 
     def begin(self) -> None:
-        """From now on a leader might be heard."""
+        """Start waiting for a leader."""
         self._patient_until = self._clock() + self._patience_s
 
     def open(self) -> None:
-        """Who was removed is known, and refused by name."""
+        """Lift the restriction, because removed nodes are now known and are rejected by id."""
         self.is_open = True
 
     def should_delay_redial(self, cls: TrafficClass) -> bool:
-        """Is it too early to dial again for a link that nobody asks for yet?"""
+        """Return whether to postpone redialling a connection that nothing needs yet."""
         if self.is_open or cls is TrafficClass.RAFT or self._clock() >= self._patient_until:
             return False
         return self._was_member if self._patient_until == math.inf else self._node_id in self._voters()
 
     def rejection_reason(self, peer: str, cls: TrafficClass) -> str:
-        """Why `peer` has to come again later: continues a sentence that begins with this node's name. "": it may in."""
+        """Return why `peer` must retry later, as a phrase to follow this node's name, or "" to admit it."""
         if self.is_open or (cls is TrafficClass.RAFT and peer in self._voters()):
             return ""
         if self._clock() < self._patient_until:

@@ -1,7 +1,7 @@
-"""One connection between two nodes for one class of traffic, from the hello on.
+"""One connection between two nodes for one traffic class, after its handshake.
 
-A link has two tasks: one reads, one writes. Whatever is put into the outbox in one turn of the loop leaves in one
-message in the next. Handlers are called straight from the reading task.
+It has a reader task and a writer task. The frames that are queued in one event loop iteration are sent as one message
+in the next. Handlers are called directly from the reader task.
 """
 
 from __future__ import annotations
@@ -22,21 +22,20 @@ from node.peers.send_queue import SendQueue
 from node.peers.settings import PeerSettings, TrafficClass
 
 WRITE_BUFFER_BYTES = 256 * 1024
-"""What the connection holds beyond the outbox: enough to keep a fast network busy, little enough that a ping is soon
-out."""
+"""The transport's buffer size. It is large enough to fill a fast network, and small enough not to delay pings."""
 
 BYE_S = 0.05
-"""How long a connection stays after the farewell, for it to arrive."""
+"""How long a connection stays open so that its bye message can arrive."""
 
 _THIN_LINEAR_TIMEOUTS = 16
-"""Linux's option: a connection with little under way repeats a packet six times before it begins to back off."""
+"""The Linux option that makes a low-traffic connection retransmit six times before it backs off."""
 
 CONNECTION_ERRORS = (OSError, ClientError)
-"""What aiohttp raises when the other side is gone."""
+"""The exceptions that aiohttp raises when the peer is gone."""
 
 
 class DialledSocket(ClientWebSocketResponse):
-    """aiohttp's websocket of a dialler, with what is under it within reach."""
+    """An aiohttp client websocket that exposes its transport and response."""
 
     def __init__(
         self, reader: Any, writer: Any, protocol: Any, response: Any, *args: Any, **kwargs: Any
@@ -47,7 +46,7 @@ class DialledSocket(ClientWebSocketResponse):
 
 
 class PeerSocket:
-    """A websocket of either side and the connection under it."""
+    """A client or server websocket, together with its transport."""
 
     def __init__(
         self, websocket: DialledSocket | web.WebSocketResponse, transport: asyncio.Transport
@@ -57,11 +56,11 @@ class PeerSocket:
         transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
 
     async def send(self, message: bytes | bytearray) -> None:
-        """Waits while the connection is clogged. Raises one of CONNECTION_ERRORS."""
+        """Send a message, waiting while the write buffer is full. Raises one of `CONNECTION_ERRORS`."""
         await self._websocket.send_bytes(cast(bytes, message))
 
     async def receive(self) -> bytes | None:
-        """The next message; None when the connection has ended."""
+        """Return the next binary message, or None if the connection has ended."""
         while True:
             message = await self._websocket.receive()
             if message.type is WSMsgType.BINARY:
@@ -71,32 +70,32 @@ class PeerSocket:
                 return None
 
     def buffered_bytes(self) -> int:
-        """Handed over, and not yet with the system."""
-        if self._transport.is_closing():  # asyncio's TLS transport has no buffer to ask then
+        """Return the number of written bytes that have not yet been passed to the OS."""
+        if self._transport.is_closing():  # a closing asyncio TLS transport has no buffer
             return 0
         return self._transport.get_write_buffer_size()
 
     def use_linear_timeouts(self) -> None:
-        """After a lost packet or a short cut, TCP is not to wait twice as long each time. Where the system can."""
+        """Disable TCP's exponential backoff after packet loss or a brief outage, where the OS supports that."""
         found = self._transport.get_extra_info("socket")
         if found is not None and sys.platform == "linux":
             with suppress(OSError, ValueError):  # closed meanwhile
                 found.setsockopt(sockets.IPPROTO_TCP, _THIN_LINEAR_TIMEOUTS, 1)
 
     def ssl_object(self) -> Any:
-        """None without TLS."""
+        """Return the TLS session, or None without TLS."""
         return self._transport.get_extra_info("ssl_object")
 
     def abort(self) -> None:
-        """At once: what was not sent is lost, the reader wakes up."""
+        """Close immediately, discarding unsent data and waking the reader."""
         with suppress(AttributeError):  # asyncio's TLS transport that was closed twice, in Python 3.11.2
             self._transport.abort()
         if isinstance(self._websocket, DialledSocket):
-            self._websocket.response.close()  # gives the session its connection back
+            self._websocket.response.close()  # releases the connection to the session
 
 
 class PeerConnection:
-    """Up from its making until `lower`."""
+    """An established connection to a peer. It is up from its creation until `close`."""
 
     def __init__(
         self,
@@ -117,7 +116,7 @@ class PeerConnection:
         wall: float,
         phase: float,
     ) -> None:
-        """`greeting` is sent before all else (the welcome)."""
+        """Create the connection. `greeting` is the welcome message, which is sent first."""
         limits = settings.limits(cls)
         self.peer = peer
         self.cls = cls
@@ -145,7 +144,7 @@ class PeerConnection:
         self._socket = socket
         self._on_frames = on_frames
         self._greeting = greeting
-        self._pong: bytes | None = None  # only the newest ping is answered: a bound of one
+        self._pong: bytes | None = None  # only the newest ping gets a pong, which bounds memory
         self._ping: bytes | None = None
         self._wake: asyncio.Future[None] | None = None
         self._space_waiters: list[asyncio.Future[None]] = []
@@ -162,20 +161,20 @@ class PeerConnection:
         return self._liveness.rtt_s
 
     def use_cross_region_settings(self, settings: PeerSettings) -> None:
-        """The peer stands in another region."""
+        """Adjust message sizes and timeouts for a peer in another region."""
         self._is_far = True
         self.send_queue.shorten_messages(settings.far_message_bytes_max)
         self._liveness.silent_s_max = max(self._liveness.silent_s_max, settings.far_silent_s)
         self._socket.use_linear_timeouts()
 
     def peer_certificate(self) -> bytes | None:
-        """As it was when the link came up (DER); None without TLS."""
+        """Return the DER certificate that the peer presented when it connected, or None without TLS."""
         found = self._socket.ssl_object()
         certificate: bytes | None = None if found is None else found.getpeercert(True)
         return certificate
 
     def send(self, frame: bytes) -> bool:
-        """Queue; False when the link is down, the frame too long or the queue full."""
+        """Queue a frame. Returns False if the connection is down, the frame is too large or the queue is full."""
         if self.down_reason is not None or not self.send_queue.put(frame):
             return False
         wake = self._wake
@@ -186,7 +185,7 @@ class PeerConnection:
         return True
 
     async def wait_for_space(self, frame_bytes: int) -> None:
-        """Return when a frame of this size has a chance, or the link is down."""
+        """Wait until the queue has space for a frame of this size, or the connection is down."""
         while self.up and not self.send_queue.has_space(frame_bytes):
             waiter: asyncio.Future[None] = self._loop.create_future()
             self._space_waiters.append(waiter)
@@ -194,11 +193,11 @@ class PeerConnection:
 
     @property
     def tick_within_s(self) -> float:
-        """After a tick: until the next one."""
+        """The maximum time from the last tick to the next."""
         return self._liveness.tick_within_s
 
     def tick(self, now: float) -> str | None:
-        """The reason when the other side must be taken for gone."""
+        """Check liveness and ping if necessary. Returns a reason if the peer must be considered dead."""
         verdict = self._liveness.tick(
             now, handed_bytes=self._handed_bytes, buffered_bytes=self._socket.buffered_bytes()
         )
@@ -209,12 +208,12 @@ class PeerConnection:
         return None
 
     def ping(self, now: float) -> None:
-        """Ask whether the other side is there."""
+        """Send a ping."""
         self._ping = wire.encode_ping(self._liveness.ping(now))
         self._wake_writer()
 
     def close(self, reason: str) -> None:
-        """The link is down, from now: nothing more is delivered or queued. Idempotent; both tasks end soon."""
+        """Stop delivering and queueing frames. Both tasks end shortly afterwards. This is idempotent."""
         if self.down_reason is not None:
             return
         self.down_reason = reason
@@ -222,25 +221,25 @@ class PeerConnection:
         self._release_space_waiters()
         self._wake_writer()
         if self._socket.buffered_bytes():
-            self._socket.abort()  # nobody reads: a farewell would wait for ever, and the writer with it
+            self._socket.abort()  # the peer is not reading, so a bye would block the writer forever
         else:
             self._loop.call_later(BYE_S, self._socket.abort)
 
     def abandon(self, reason: str) -> None:
-        """As `lower`, but the other side is not told: the connection stays, unanswered, until that side gives it up or
-        `abort` is called."""
+        """Close without notifying the peer. The socket stays open but silent until the peer gives up or `abort` is
+        called.
+        """
         self._is_abandoned = True
         self.down_reason = reason
         self.send_queue.clear()
         self._release_space_waiters()
 
     def abort(self) -> None:
-        """End the connection of one that was abandoned."""
+        """Close the socket of an abandoned connection."""
         self._socket.abort()
 
     async def run(self, on_end: Callable[[PeerConnection, str], None]) -> None:
-        """Read and write until the link ends; `on_end` is told the reason at once. Cancelled: the connection is
-        aborted too."""
+        """Read and write until the connection ends, then call `on_end` with the reason. Cancellation aborts it."""
         writing = asyncio.create_task(self._write(), name=f"link {self.peer}/{self.cls} writes")
         writing.add_done_callback(lambda _: self._socket.abort())
         reason = "this node closes"
@@ -255,7 +254,7 @@ class PeerConnection:
         if not writing.cancelled():
             error = writing.exception()
             if error is not None and not isinstance(error, CONNECTION_ERRORS):
-                raise error  # a broken connection is no news: the reader has seen the same end
+                raise error  # connection errors are skipped, as the reader saw them too
 
     # ---- the two tasks ----------------------------------------------------------------------------------------
 
@@ -280,7 +279,7 @@ class PeerConnection:
                 return close_reason
 
     def _on_message(self, message: bytes) -> str | None:
-        """One message; a reason when it was the last. Raises Garbage."""
+        """Handle one message, and return a reason if it closes the connection. Raises `MalformedPeerMessage`."""
         now = self._loop.time()
         self._liveness.heard(now)
         self.received_bytes += len(message)
@@ -294,7 +293,7 @@ class PeerConnection:
                 if frame is not None:
                     self._deliver([frame], now)
                 elif self._is_far and self.cls is TrafficClass.RAFT:
-                    self._deliver([], now)  # heartbeats wait behind this frame
+                    self._deliver([], now)  # signals progress, as heartbeats are queued after this frame
             case wire.PING:
                 self._pong = wire.encode_pong(message)
                 self._wake_writer()
@@ -347,7 +346,7 @@ class PeerConnection:
             await self._wake
 
     async def _say_bye(self, reason: str) -> None:
-        """Tell the other side why; it closes the connection then."""
+        """Send the reason for closing. The peer then closes the connection."""
         if self._is_abandoned:
             await asyncio.Event().wait()  # until the reader ends
         await self._socket.send(wire.encode_bye(reason))

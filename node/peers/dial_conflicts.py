@@ -1,11 +1,11 @@
-"""Both sides dialled, or one dials while the other believes that a link is there: which one stays. Pure.
+"""Pure rules that choose between two connections to the same peer, such as when both sides dial at once.
 
-The rule: of two links, the one dialled by the smaller node id stays. Around it: a peer that lost its end of a link must
-not be kept out by the other side's belief in it. So a restarted process (another `instance`) and a dialler that names
-the link that it lost (`without`) replace what is there; and whoever dialled the link that is there may dial it anew.
+The connection that the smaller node id dialled wins. However, a stale connection must not lock out a peer that has lost
+its end. A new dial therefore replaces the existing connection if the peer has restarted (another `instance`), names the
+connection that it lost (`without`), or also dialled the existing one.
 
-No livelock: while a smaller node waits for the answer to its own hello it holds back its answer to the other's hello,
-never the other way round; so the smaller one's hello is always answered, and the larger one's right after it.
+There is no livelock. While the smaller node waits for the response to its hello, it defers its own response. The larger
+node never defers, so the smaller node's hello is always answered, and the other right after it.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from node.peers.hello import PeerHello
 
 
 def defers_response(node_id: str, dialler: str) -> bool:
-    """While our own hello to `dialler` is on its way, do we wait for its answer before we answer theirs?"""
+    """Return whether to wait for the response to our own hello before responding to the one from `dialler`."""
     return node_id < dialler
 
 
 def existing_wins(*, node_id: str, outgoing: bool, link: str, instance: str, hello: PeerHello) -> bool:
-    """Does the link that is there (dialled by us: `outgoing`) stay, and the newcomer with `hello` go?"""
+    """Return whether the existing connection wins over an incoming `hello`. `outgoing` means that we dialled it."""
     if not outgoing or hello.instance != instance or hello.without == link:
         return False
     return node_id < hello.node_id
 
 
 def newer_wins(*, node_id: str, peer: str, outgoing: bool) -> bool:
-    """Our own dial was welcomed while another link came up (dialled by us: `outgoing`): does the new one stay?"""
+    """Return whether our accepted dial replaces a connection that came up meanwhile. `outgoing` describes that one."""
     return outgoing or node_id < peer

@@ -1,4 +1,4 @@
-"""Gossip's requests and answers over the cluster port: POST /cluster/gossip, connections kept."""
+"""Carries gossip's requests over the cluster port, as POST /cluster/gossip on keep-alive connections."""
 
 from __future__ import annotations
 
@@ -21,12 +21,14 @@ log = logging.getLogger(__name__)
 
 GOSSIP_PATH = "/cluster/gossip"
 _FOREIGN_MAX: Final = 1_000
-"""Addresses of other clusters that are told of, each once; seeds are few."""
+"""The maximum number of addresses of other clusters that are logged, once each. There are normally few seeds."""
 
 
 class MeshStreams:
-    """`gossip.stream.Streams`. Make it before the mesh listens. With TLS only nodes with a certificate of the cluster
-    are answered."""
+    """Implements `gossip.stream.Streams`. Create it before the mesh listens.
+
+    With TLS, it responds only to nodes that have a certificate of this cluster.
+    """
 
     def __init__(self, mesh: Mesh) -> None:
         self._mesh = mesh
@@ -34,12 +36,12 @@ class MeshStreams:
         self._bound_here = False
         self._foreign: set[str] = set()
         self._silent: set[str] = set()
-        self._has_met = False  # another member, since the start
+        self._has_met = False  # whether another member was reached since startup
         self.refused = 0
         mesh.add_route("POST", GOSSIP_PATH, self._serve_one)
 
     async def serve(self, host: str, port: int, respond: Respond) -> int:
-        """Makes the mesh listen, or joins it if it does."""
+        """Serve gossip on the mesh's port, which starts listening if it does not yet."""
         if self._mesh.port is None:
             await self._mesh.listen(host, port)
             self._bound_here = True
@@ -58,7 +60,7 @@ class MeshStreams:
             except aiohttp.ClientConnectorError:
                 raise
             except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError):
-                # A kept connection that was closed meanwhile, or whose host has restarted; asking twice is harmless.
+                # A pooled connection was closed, or its host restarted. The request is safe to repeat.
                 response = await self._request(endpoint, request)
             self._foreign.discard(endpoint)
             self._silent.discard(endpoint)
@@ -80,12 +82,14 @@ class MeshStreams:
             raise StreamFailed(explained or f"no answer from {address}: {reason}") from error
 
     def foreign(self) -> list[str]:
-        """Where another cluster answers, when it does so wherever this node has asked; else []. Who has met a member of
-        its own has lost sight of it at worst, whatever is at addresses of earlier."""
+        """Return the contacted addresses if all of them belong to another cluster, and otherwise [].
+
+        A node that has reached a member of its own cluster always returns [], because at worst it has lost contact.
+        """
         return [] if self._silent or self._has_met else sorted(self._foreign)
 
     def _log_foreign(self, address: str, explained: str) -> None:
-        """Once for each address: that does not pass by itself."""
+        """Log, once per address, that it belongs to another cluster. This needs an operator to fix it."""
         if address in self._foreign or len(self._foreign) >= _FOREIGN_MAX:
             return
         self._foreign.add(address)
@@ -105,7 +109,7 @@ class MeshStreams:
         return await self._mesh.client.post(address, GOSSIP_PATH, request, answer_bytes_max=FRAME_BYTES_MAX)
 
     async def close(self) -> None:
-        """Answer no more. A mesh that listens because of us takes no more connections; its links stay."""
+        """Stop responding. If `serve` made the mesh listen, it stops accepting, but existing connections remain."""
         self._respond = None
         if self._bound_here:
             self._bound_here = False
@@ -118,7 +122,8 @@ class MeshStreams:
             self.refused += 1
             raise web.HTTPForbidden(text="gossip is for members")
         body = await request.read()
-        self._mesh.caller_id(request)  # who holds back a body may be removed meanwhile, or its CA replaced
+        # check again: the peer may have been removed, or its CA replaced, during a slow body
+        self._mesh.caller_id(request)
         response = respond(body)
         if response is None:
             self.refused += 1

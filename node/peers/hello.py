@@ -1,7 +1,7 @@
-"""The first message both ways: who is there, and may we talk? Pure.
+"""The handshake messages of a peer connection, and their validation. The module does no I/O.
 
-The dialler says `Hello`; the other side answers `Welcome` or `Refusal` and closes. With TLS the ids were proven by
-certificates before; the hello only has to agree with them.
+The dialler sends `PeerHello`. The other side responds with `PeerWelcome`, or sends `PeerRefusal` and closes. With TLS,
+certificates have already proven the ids, and the hello only has to match them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _TEXT_LENGTH_MAX: Final = 256
 
 
 class PeerHello(Struct, frozen=True, array_like=True):
-    """What a dialler says of itself. Fields are only ever added at the end, with defaults."""
+    """The dialler's introduction. Add new fields last, with defaults."""
 
     protocol_min: int
     protocol_max: int
@@ -28,17 +28,17 @@ class PeerHello(Struct, frozen=True, array_like=True):
     version: str
     cls: str
     to: str
-    """The node that it expects here."""
+    """The id of the node that the dialler expects to reach."""
     instance: str
-    """Random per process: another one means that the peer was restarted."""
+    """A random id per process. A change means that the peer has restarted."""
     link: str
-    """Random name of this link."""
+    """The random id of this connection."""
     without: str = ""
-    """A link that the dialler no longer has, whatever the other side believes."""
+    """The id of a connection that the dialler has lost, even if the other side still has it."""
 
 
 class PeerWelcome(Struct, frozen=True, array_like=True):
-    """The link stands, from now."""
+    """Accepts a connection."""
 
     node_id: str
     version: str
@@ -47,19 +47,19 @@ class PeerWelcome(Struct, frozen=True, array_like=True):
 
 
 class PeerRefusal(Struct, frozen=True, array_like=True):
-    """No link. `code` is for the dialler's logic; `text` continues a sentence that begins with `node X at A`."""
+    """Rejects a connection. `code` is machine-readable, and `text` is a phrase that follows `node X at A`."""
 
     node_id: str
-    """Who refuses."""
+    """The id of the rejecting node."""
     code: str
     """cluster, protocol, wrong_node, same_node, certificate, role, removed, not_served, duplicate, full, malformed"""
     text: str
     link: str = ""
-    """With `duplicate`: the link that stays."""
+    """The id of the connection that wins, if the code is `duplicate`."""
 
 
 class HelloMalformed(Exception):
-    """What came is no hello."""
+    """A handshake message is invalid."""
 
 
 _hello_decoder: Final = msgspec.msgpack.Decoder(PeerHello)
@@ -68,7 +68,7 @@ _refusal_decoder: Final = msgspec.msgpack.Decoder(PeerRefusal)
 
 
 def decode_hello(body: bytes) -> PeerHello:
-    """Raises HelloMalformed."""
+    """Decode and validate a hello. Raises `HelloMalformed`."""
     hello = _decode(_hello_decoder, body)
     if not 0 < len(hello.node_id) <= NODE_ID_LENGTH_MAX or not 0 < len(hello.link) <= NODE_ID_LENGTH_MAX:
         raise HelloMalformed(f"an id has 1 to {NODE_ID_LENGTH_MAX} characters")
@@ -81,12 +81,12 @@ def decode_hello(body: bytes) -> PeerHello:
 
 
 def decode_welcome(body: bytes) -> PeerWelcome:
-    """Raises HelloMalformed."""
+    """Decode a welcome. Raises `HelloMalformed`."""
     return _decode(_welcome_decoder, body)
 
 
 def decode_refusal(body: bytes) -> PeerRefusal:
-    """Raises HelloMalformed."""
+    """Decode a refusal. Raises `HelloMalformed`."""
     return _decode(_refusal_decoder, body)
 
 
@@ -100,7 +100,7 @@ def _decode(decoder: msgspec.msgpack.Decoder[_T], body: bytes) -> _T:
 
 
 def protocol_of(hello: PeerHello, *, own_min: int, own_max: int) -> int | None:
-    """The newest protocol that both speak; None when there is none."""
+    """Return the newest protocol version that both sides support, or None."""
     newest = min(hello.protocol_max, own_max)
     return newest if newest >= max(hello.protocol_min, own_min) else None
 
@@ -116,8 +116,7 @@ def check_hello(
     certified: str | None,
     tls: bool,
 ) -> PeerRefusal | None:
-    """Why this dialler is not let in, whatever class it asks for; None when it may come. `certified` is the id in
-    its certificate."""
+    """Return a refusal if the dialler is unacceptable for all traffic classes. `certified` is its certificate's id."""
     if hello.cluster_id != cluster_id:
         return PeerRefusal(
             node_id, "cluster", f"belongs to another cluster ({cluster_id}, not {hello.cluster_id})"
@@ -143,18 +142,18 @@ def check_hello(
 
 
 def explain_refusal(refusal: PeerRefusal, *, address: str, expected: str) -> str:
-    """The dialler's last error."""
+    """Format a refusal as an error message for the dialler."""
     if refusal.code == "wrong_node":
         return wrong_node(refusal.node_id, address=address, expected=expected)
     return f"node {refusal.node_id} at {address} {refusal.text}"
 
 
 def removed_text(node_id: str) -> str:
-    """What a removed node is told that asks for something else than a link."""
+    """Return the message for a removed node's requests other than handshakes."""
     return f"node {node_id} was removed from the cluster"
 
 
 def wrong_node(found: str | None, *, address: str, expected: str) -> str:
-    """Somebody else lives there."""
+    """Return the error message for an address at which an unexpected node responds."""
     who = f"node {found}" if found else "a node without a certificate"
     return f"{who} answers at {address}, {expected} was expected"

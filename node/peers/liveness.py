@@ -1,9 +1,10 @@
-"""Is the other side of a link still there? Pure: times are arguments.
+"""Failure detection for one peer connection. It reads no clock; times are passed in.
 
-Whatever comes in proves it; so each side says something in every ping interval, a ping if it has nothing else to say. A
-clogged connection that moves proves it, too: the other side is slow, not gone. Silence of three ping intervals ends the
-link. A tick that comes late proves nothing about the other side (this process did not run): the silence then starts
-anew, with a ping.
+Any incoming message proves that the peer is alive, so each side sends something in every ping interval, if only a ping.
+A backlog that is draining also proves it. Three intervals of silence end the connection.
+
+A late tick means that this process was stalled, and says nothing about the peer. The silence is then counted anew,
+starting with a ping.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ from typing import Final
 
 SILENT_INTERVALS_MAX: Final = 3
 _LATE_INTERVALS: Final = 1.5
-"""Ticks are an interval apart at most."""
+"""The gap after which a tick counts as late. Ticks are normally at most one interval apart."""
 _QUIET_INTERVALS: Final = 1.1
-"""So long is nothing heard before a ping asks: heartbeats that are an interval apart need none between them."""
+"""The silence that triggers a ping. It exceeds one interval, so that regular heartbeats need no pings."""
 _RTT_WEIGHT: Final = 0.25
 _RTT_INTERVALS: Final = 30
-"""A busy link is asked all the same after so many ping intervals: for its round trip time."""
+"""The number of intervals after which even a busy connection is pinged, to measure its round-trip time."""
 
 
 class LivenessVerdict(Enum):
@@ -28,10 +29,10 @@ class LivenessVerdict(Enum):
 
 
 class LivenessTracker:
-    """Pings and answers of one link."""
+    """Tracks the pings, silence and round-trip time of one connection."""
 
     def __init__(self, *, now: float, interval_s: float, phase: float = 0.0) -> None:
-        """`phase` in 0..1 spreads the pings of many links."""
+        """Start tracking. `phase`, from 0 to 1, staggers the pings of many connections."""
         self._interval_s = interval_s
         self.silent_s_max = SILENT_INTERVALS_MAX * interval_s
         self._heard_at = self._sent_at = now
@@ -47,7 +48,7 @@ class LivenessTracker:
         self._heard_at = now
 
     def tick(self, now: float, *, handed_bytes: int, buffered_bytes: int) -> LivenessVerdict:
-        """`handed_bytes` were given to the connection in all, `clogged_bytes` of them still wait in it."""
+        """Decide whether to ping or give up. Of the `handed_bytes` written in total, `buffered_bytes` are unsent."""
         if handed_bytes != self._handed_bytes:
             self._handed_bytes, self._sent_at = handed_bytes, now
         moved = handed_bytes - buffered_bytes
@@ -70,7 +71,7 @@ class LivenessTracker:
         )
 
     def ping(self, now: float) -> int:
-        """A ping goes out: its sequence number."""
+        """Record an outgoing ping and return its sequence number."""
         self._sequence += 1
         self._pinged_at = now
         self._ping_at = now + self._interval_s
@@ -78,7 +79,7 @@ class LivenessTracker:
         return self._sequence
 
     def pong(self, now: float, sequence: int) -> None:
-        """An answer came; only one to the newest ping says how long it took."""
+        """Record a pong. Only a pong for the latest ping updates the round-trip time."""
         self._heard_at = now
         if sequence != self._sequence or self._pinged_at is None:
             return
@@ -88,11 +89,11 @@ class LivenessTracker:
 
     @property
     def tick_within_s(self) -> float:
-        """After a tick, until the next one: an interval, and half of it when the silence may end the link soon."""
+        """The maximum time to the next tick: one interval, or half of one if the connection may soon time out."""
         is_long = self.silent_s > (SILENT_INTERVALS_MAX - 1) * self._interval_s
         return self._interval_s / 2 if is_long else self._interval_s
 
     @property
     def silent_s(self) -> float:
-        """How long nothing was heard, at the last tick."""
+        """The time since the peer was last heard, as of the last tick."""
         return self._ticked_at - self._heard_at

@@ -1,10 +1,10 @@
-"""The links of one node: who dials whom, which link stays, who is told.
+"""Dials, accepts and tracks the peer connections of one node.
 
-For each pair of nodes and class there is at most one link. Either side dials while it wants one; when both did,
-`glare.py` says which stays. A link that went down is dialled again with backoff for as long as it is wanted. The order
-of what handlers hear of a peer is: up, frames…, down, up, …; each call comes from the loop, none may block.
+There is at most one connection per pair of nodes and traffic class. Either side dials when it wants one, and
+`dial_conflicts.py` decides if both did. A lost connection is redialled with backoff for as long as it is wanted.
 
-Nothing here knows what a frame means.
+For each peer, handlers see the sequence up, frames…, down, up, …. They run on the event loop and must not block. The
+mesh does not interpret frames.
 """
 
 from __future__ import annotations
@@ -55,16 +55,18 @@ OnDown = Callable[[str, str], None]
 
 LINK_PATH = "/cluster/link"
 _ADMISSION_POLL_S: Final = 0.5
-"""Between two looks at whether the node's own door still lets a link wait; its opening ends the wait at once."""
+"""The polling interval while `PeerAdmission` postpones a redial. Opening admission ends the wait immediately."""
 _PARTITION_DELAY_S: Final = 5.0
-"""A silent node lets a dial wait so long before it refuses it: else the others would shake hands all the time, which a
-lost machine does not cost them."""
+"""How long a node in a simulated partition stalls a dial before rejecting it.
+
+Without the delay, peers would repeat TLS handshakes constantly, which a real outage does not cause.
+"""
 _PERMANENT_REFUSALS: Final = frozenset({"cluster", "protocol", "same_node", "certificate", "removed", "role"})
-"""Codes of refusals that do not pass by themselves: the node's log tells of them, once for each peer."""
+"""Refusal codes that need an operator's attention. Each is logged once per peer."""
 
 
 class _Handlers:
-    """Who wants to hear of a class."""
+    """The callbacks for one traffic class."""
 
     def __init__(self) -> None:
         self.on_frames: OnFrames | None = None
@@ -73,7 +75,7 @@ class _Handlers:
 
 
 class _Pair:
-    """One peer and class: its link, or what is done to get one."""
+    """The connection or dialling state for one peer and traffic class."""
 
     def __init__(self, peer: str, cls: TrafficClass) -> None:
         self.peer = peer
@@ -84,9 +86,7 @@ class _Pair:
         self.last_error = ""
         self.waiters: list[asyncio.Future[None]] = []
         self.dialler: asyncio.Task[None] | None = None
-        self.hello_answered: asyncio.Future[None] | None = (
-            None  # our hello is on its way; done when it was answered
-        )
+        self.hello_answered: asyncio.Future[None] | None = None  # set while our hello awaits its reply
         self.hurry = asyncio.Event()  # dial now: no more backoff
         self.failures = 0
         self.without = ""
@@ -95,7 +95,7 @@ class _Pair:
 
 
 class _DialFailed(Exception):
-    """The text is the last error; `at_once`: nothing is wrong, dial again."""
+    """A failed dial. With `at_once`, nothing is wrong and the dial is simply repeated."""
 
     def __init__(self, text: str, *, at_once: bool = False) -> None:
         super().__init__(text)
@@ -103,7 +103,7 @@ class _DialFailed(Exception):
 
 
 class Mesh:
-    """All links of this node, and its cluster port."""
+    """Manages this node's cluster port and all its peer connections."""
 
     def __init__(
         self,
@@ -116,7 +116,7 @@ class Mesh:
         settings: PeerSettings | None = None,
         rng: random.Random | None = None,
     ) -> None:
-        """Both contexts or none: without TLS whoever reaches the port may speak for any node."""
+        """Create the mesh with both TLS contexts or neither. Without TLS, any client can impersonate any node."""
         if (server_tls is None) != (client_tls is None):
             raise ValueError("a mesh has both TLS contexts or none")
         self.node_id = node_id
@@ -126,34 +126,34 @@ class Mesh:
         self.tls = server_tls is not None
         self._message_bytes_max = self.settings.message_bytes_max + wire.MESSAGE_OVERHEAD_BYTES
         self.client = PortClient(client_tls, message_bytes_max=self._message_bytes_max)
-        """For single requests to other nodes as well."""
+        """The client for other nodes' cluster ports, which also sends single HTTP requests."""
         self._port = ClusterPort(server_tls, self.settings)
         self._port.add_route("GET", LINK_PATH, self._accept)
-        self._rng = rng or random.Random(secrets.randbits(128))  # noqa: S311 - delays
+        self._rng = rng or random.Random(secrets.randbits(128))  # noqa: S311 - backoff jitter
         self._instance = secrets.token_hex(8)
         self._addresses: dict[str, str] = {}
         self._pairs: dict[tuple[str, TrafficClass], _Pair] = {}
         self._refused: set[str] = set()
         self.is_far: Callable[[str], bool] | None = None
-        """Does a peer stand in another region? Asked when a link comes up."""
+        """Whether a peer is in another region. It is checked when a connection comes up."""
         self._is_trusted: Callable[[bytes], bool] | None = None  # once a CA was replaced
         self._admission: PeerAdmission | None = None
-        self._allowed_peers: frozenset[str] | None = None  # while it is silent: the only peers
-        self._partition_reason = ""  # and why
+        self._allowed_peers: frozenset[str] | None = None  # the only peers during a simulated partition
+        self._partition_reason = ""
         self._abandoned: list[PeerConnection] = []
         self._partition_changed = asyncio.Event()
-        self._logged_refusals: set[tuple[str, str]] = set()  # refusals by others, in the log and still so
+        self._logged_refusals: set[tuple[str, str]] = set()  # logged refusals by peers that still apply
         self._handlers = {cls: _Handlers() for cls in TrafficClass}
         self._background: set[asyncio.Task[None]] = set()
         self._ticker: asyncio.TimerHandle | None = None
         self._failure: asyncio.Future[None] | None = None
         self._ping_interval_s_max = max(self.settings.limits(cls).ping_interval_s for cls in TrafficClass)
-        self._greeting: set[PeerSocket] = set()  # connections that have not said who they are
+        self._greeting: set[PeerSocket] = set()  # connections that have not sent a hello yet
         self._closing = False
         self._dials_total = self._dials_failed = 0
         self._hellos_refused = self._hellos_malformed = self._handler_errors = 0
 
-    # ---- life -------------------------------------------------------------------------------------------------
+    # ---- lifecycle -----------------------------------------------------------------------------------------
 
     @property
     def port(self) -> int | None:
@@ -161,21 +161,21 @@ class Mesh:
         return self._port.number
 
     def add_route(self, method: str, path: str, handler: Handler) -> None:
-        """Serve something else on the cluster port. Before `listen`. `caller_id` says who asks."""
+        """Add an HTTP route to the cluster port, before `listen`. Handlers identify the peer with `caller_id`."""
         self._port.add_route(method, path, handler)
 
     async def listen(self, host: str, port: int) -> int:
-        """Bind TCP and answer from now on; the bound port. Raises OSError."""
+        """Start listening and return the bound port. Raises `OSError`."""
         bound = await self._port.listen(host, port)
         self._start_ticking()
         return bound
 
     async def stop_listening(self) -> None:
-        """Take no more connections; links that are there stay."""
+        """Stop accepting connections. Existing ones stay open."""
         await self._port.stop_listening()
 
     async def close(self) -> None:
-        """Close all links and the port. Handlers hear of each link that went down."""
+        """Close all connections and the port. `on_down` is called for each connection."""
         self._closing = True
         await self.stop_listening()
         if self._ticker is not None:
@@ -190,7 +190,7 @@ class Mesh:
         for link in self._abandoned:
             link.abort()
         for socket in self._greeting:
-            socket.abort()  # the server would wait for their hellos, and take none any more
+            socket.abort()  # the server would wait for hellos that it no longer accepts
         if self._background:
             await asyncio.wait(list(self._background))
         await self.client.close()
@@ -200,12 +200,12 @@ class Mesh:
         await asyncio.sleep(0)  # aborted transports call connection_lost in the next step
 
     async def wait_failed(self) -> None:
-        """Raises what ended a background task, which only a fault of ours can do; returns never else."""
+        """Wait until a background task fails, which indicates a bug, and raise its error."""
         if self._failure is None:
             self._failure = asyncio.get_running_loop().create_future()
         await asyncio.shield(self._failure)
 
-    # ---- what others ask for ----------------------------------------------------------------------------------
+    # ---- public interface ----------------------------------------------------------------------------------
 
     def handle(
         self,
@@ -215,8 +215,11 @@ class Mesh:
         on_up: OnUp | None = None,
         on_down: OnDown | None = None,
     ) -> None:
-        """Hear of a class. One takes the frames, several may hear up and down. Links of a class are neither dialled
-        nor accepted before its frames are taken, so no frame is lost for want of a handler."""
+        """Register callbacks for a traffic class. Only one `on_frames` is allowed per class.
+
+        A class's connections are not dialled or accepted until it has `on_frames`, so no frame is lost for lack of a
+        handler.
+        """
         handlers = self._handlers[cls]
         if on_frames is not None:
             if handlers.on_frames is not None:
@@ -232,8 +235,10 @@ class Mesh:
             self._dial_if_needed(pair)
 
     def set_address(self, node_id: str, address: str) -> None:
-        """Where `node_id` is dialled (host:port, [v6]:port). A new address is dialled at once; a link that is up is
-        asked whether it still lives, and stays if it does."""
+        """Set a node's address, as host:port or [v6]:port.
+
+        A new address is dialled immediately. An existing connection is pinged, and remains if it is alive.
+        """
         if node_id == self.node_id or self._addresses.get(node_id) == address:
             return
         self._addresses[node_id] = address
@@ -248,7 +253,7 @@ class Mesh:
                 self._dial_if_needed(pair)
 
     def use_cross_region_settings(self, peer: str) -> None:
-        """It has turned out to stand in another region: for the links that are up already."""
+        """Adjust the existing connections to a peer that turned out to be in another region."""
         for cls in TrafficClass:
             if (link := self._link(peer, cls)) is not None:
                 link.use_cross_region_settings(self.settings)
@@ -257,7 +262,7 @@ class Mesh:
         return self._addresses.get(node_id)
 
     def forget(self, node_id: str) -> None:
-        """No longer dial it. A link that is up stays until it breaks."""
+        """Stop dialling a node. Existing connections remain until they break."""
         self._addresses.pop(node_id, None)
         for cls in TrafficClass:
             pair = self._pairs.get((node_id, cls))
@@ -266,7 +271,7 @@ class Mesh:
                 self._drop_if_unused(pair)
 
     def want(self, peer: str, cls: TrafficClass, wanted: bool = True) -> None:
-        """Keep a link up, or no longer. An unwanted one stays while it is used."""
+        """Set whether to maintain a connection. An unwanted one remains while it is in use."""
         if peer == self.node_id:
             return
         pair = self._pair(peer, cls)
@@ -274,8 +279,10 @@ class Mesh:
         self._dial_if_needed(pair)
 
     async def wait_up(self, peer: str, cls: TrafficClass, *, timeout_s: float) -> None:
-        """Return when the link is up; it is dialled for that if need be. Raises Unavailable, with the reason why it
-        is not, after `timeout_s` or as soon as it is sure that there will be none."""
+        """Wait until the connection is up, dialling if necessary.
+
+        Raises `Unavailable` with the reason after `timeout_s`, or as soon as a connection is impossible.
+        """
         pair = self._pair(peer, cls)
         try:
             async with asyncio.timeout(timeout_s):
@@ -298,8 +305,11 @@ class Mesh:
             raise Unavailable(f"this node has no {cls} link to node {peer}: {why}") from None
 
     def send(self, peer: str, cls: TrafficClass, frame: bytes) -> bool:
-        """Queue a frame; never blocks. False: not queued, for there is no link, its queue is full, or the frame is
-        over the class's bound. True promises nothing but order: a frame arrives after those before it, or never."""
+        """Queue a frame without blocking.
+
+        Returns False if there is no connection, its queue is full, or the frame is too large. True guarantees only
+        order: the frame arrives after earlier ones, or not at all.
+        """
         pair = self._pairs.get((peer, cls))
         if pair is None:
             return False
@@ -310,8 +320,7 @@ class Mesh:
         return True
 
     async def send_with_backpressure(self, peer: str, cls: TrafficClass, frame: bytes) -> bool:
-        """Queue a frame, waiting for room in the queue of the link that is up now; False when there is none, or it
-        broke."""
+        """Queue a frame on the current connection, waiting for space. Returns False if there is none or it breaks."""
         link = self._link(peer, cls)
         if link is None or len(frame) > self.settings.limits(cls).frame_bytes_max:
             return False
@@ -325,7 +334,7 @@ class Mesh:
         return self._link(peer, cls) is not None
 
     def role_of(self, peer: str, cls: TrafficClass) -> NodeRole | None:
-        """What the peer's certificate lets it be, while the link is up; None without TLS."""
+        """Return the role in a connected peer's certificate, or None without a connection or TLS."""
         link = self._link(peer, cls)
         return None if link is None else link.peer_role
 
@@ -333,7 +342,7 @@ class Mesh:
         return [pair.peer for pair in self._pairs.values() if pair.cls == cls and pair.link is not None]
 
     def links(self) -> list[PeerConnectionStatus]:
-        """Every pair that has, had, or wants a link."""
+        """Return the status of every current, former or wanted connection."""
         return [self._status(pair) for _, pair in sorted(self._pairs.items())]
 
     def stats(self) -> MeshStats:
@@ -347,9 +356,12 @@ class Mesh:
         )
 
     def renew_links(self, is_trusted: Callable[[bytes], bool]) -> None:
-        """Certificates (DER) that made links may count no more. Links that we dialled are dialled anew, and stay
-        until the new ones are there. So do the others with theirs: what is left of a peer that is not trusted is then
-        closed. `is_trusted` is asked of every later request, since a kept connection has no new handshake."""
+        """Replace connections after a CA was dropped. `is_trusted` checks a DER certificate.
+
+        Outgoing connections are redialled, and remain until their replacements are up. Peers do the same with theirs,
+        and any that are still untrusted after `renewal_s` are closed. Every later request is also checked, because
+        keep-alive connections have no new handshake.
+        """
         self._is_trusted = is_trusted
         for pair in list(self._pairs.values()):
             if pair.link is not None and pair.link.outgoing and pair.dialler is None:
@@ -363,7 +375,7 @@ class Mesh:
                 self._down(pair.link, "its certificate is of a CA that was replaced")
 
     def refuse(self, node_id: str) -> None:
-        """A removed member: close its links, dial it no more, refuse its hellos and requests."""
+        """Block a removed member: close its connections, stop dialling it, and reject its hellos and requests."""
         self._refused.add(node_id)
         for cls in TrafficClass:
             pair = self._pairs.get((node_id, cls))
@@ -374,18 +386,21 @@ class Mesh:
         self.forget(node_id)
 
     def use_admission(self, admission: PeerAdmission) -> None:
-        """Let only those in that it lets in. Before `listen`."""
+        """Set the admission check for incoming peers. Call this before `listen`."""
         self._admission = admission
 
     def redial_now(self) -> None:
-        """Others may have refused this node as it refused them: dial now whatever is wanted."""
+        """Reset all backoff and dial now, for example because peers may have rejected this node during startup."""
         for pair in list(self._pairs.values()):
             pair.failures = 0
             pair.hurry.set()
 
     def restrict_to(self, peers: Collection[str] | None, why: str = "") -> None:
-        """Have links with these only; None: with all again. The others are not told: their links go unanswered. `why`
-        continues a sentence that begins with this node's name."""
+        """Allow connections only to these peers, or lift the restriction with None.
+
+        Other peers are not notified; their connections go silent. `why` is a phrase that follows this node's name in
+        messages.
+        """
         self._allowed_peers, self._partition_reason = None if peers is None else frozenset(peers), why
         self._partition_changed.set()
         self._partition_changed = asyncio.Event()
@@ -396,7 +411,7 @@ class Mesh:
             for pair in self._pairs.values()
             if pair.link is not None and self._is_partitioned_from(pair.peer)
         ]
-        for link in self._abandoned:  # all of them first: who hears that one is down may send on the next
+        for link in self._abandoned:  # all first, because an `on_down` handler may send on another
             link.abandon(f"this node {why}")
         for link in self._abandoned:
             self._down(link, f"this node {why}")
@@ -408,22 +423,22 @@ class Mesh:
         return self._allowed_peers is not None and peer not in self._allowed_peers
 
     def rejection_reason(self, peer: str, cls: TrafficClass) -> str:
-        """Why a node that is no outsider has to wait nevertheless; "" when it has not."""
+        """Return why a peer that was not removed must retry later, or "" to admit it."""
         if self._allowed_peers is not None and peer not in self._allowed_peers:
             return self._partition_reason
         return "" if self._admission is None else self._admission.rejection_reason(peer, cls)
 
     def is_refused_by(self, who: str) -> bool:
-        """Its last word to this node was that this node was removed from the cluster. `who`: an id, or an address."""
+        """Return whether a peer, given by id or address, last said that this node was removed from the cluster."""
         return (who, "removed") in self._logged_refusals
 
     @property
     def is_removed(self) -> bool:
-        """Has another member said so, with its certificate?"""
+        """Whether an authenticated member has said that this node was removed."""
         return any(code == "removed" for _, code in self._logged_refusals)
 
     def record_refusal(self, who: str, code: str, reason: str) -> None:
-        """Another node has nothing to do with this one. What does not pass by itself is told to people, once."""
+        """Record that a peer rejected this node. Permanent refusals are logged once."""
         if code not in _PERMANENT_REFUSALS or (who, code) in self._logged_refusals:
             return
         self._logged_refusals.add((who, code))
@@ -433,8 +448,7 @@ class Mesh:
         )
 
     def caller_id(self, request: web.Request) -> str | None:
-        """Who asks, as its certificate says; None without a certificate (or without TLS). Raises 403 for a removed
-        node."""
+        """Return the node id in a request's certificate, or None if there is none. Raises 403 for a removed node."""
         caller = self._certified(request)
         if caller is None:
             return None
@@ -443,12 +457,17 @@ class Mesh:
         return caller.node_id
 
     def is_from_voter(self, request: web.Request) -> bool:
-        """May who asks vote, as its certificate says? Without TLS everybody may. Raises as `caller_id`."""
+        """Return whether the request's certificate has the voter role, or True without TLS. Raises like
+        `caller_id`.
+        """
         caller = self._certified(request) if self.caller_id(request) is not None else None
         return not self.tls or (caller is not None and caller.role == "voter")
 
     def _certified(self, request: web.Request) -> PeerName | None:
-        """Raises 403 when the certificate's CA counts no more, and ends the connection: a member comes anew."""
+        """Return the name in a request's certificate.
+
+        If its CA is no longer trusted, raise 403 and close the connection, so that a real member reconnects.
+        """
         transport = request.transport
         if transport is None:
             return None
@@ -492,7 +511,6 @@ class Mesh:
         )
 
     def _dial_if_needed(self, pair: _Pair) -> None:
-        """Something about the pair changed: start to dial if that is called for."""
         if pair.dialler is None and self._needs_dial(pair):
             pair.dialler = self._spawn(self._dial_until_up(pair), f"dial {pair.peer}/{pair.cls}")
             self._start_ticking()
@@ -514,7 +532,7 @@ class Mesh:
             self._call(on_up, link.peer)
 
     def _down(self, link: PeerConnection, reason: str) -> None:
-        """Idempotent: only the first reason counts."""
+        """Take a connection down and notify the handlers. Repeated calls have no effect."""
         pair = self._pairs.get((link.peer, link.cls))
         if pair is None or pair.link is not link:
             return
@@ -538,7 +556,7 @@ class Mesh:
             self._call(on_frames, link.peer, frames)
 
     def _call(self, handler: Callable[..., None], *arguments: Any) -> None:
-        """A handler's fault is not the link's: it is logged, and the link lives on."""
+        """Call a handler and log any exception, so that it does not end the connection."""
         try:
             handler(*arguments)
         except Exception:
@@ -621,8 +639,7 @@ class Mesh:
             self._drop_if_unused(pair)
 
     async def _renew(self, pair: _Pair, old: PeerConnection) -> None:
-        """A new link in the place of one that is up. If it does not come about, the old one is dropped like any
-        other."""
+        """Replace a live connection with a new one. If the dial fails, the old one is taken down."""
         try:
             link = await self._dial(pair, instead_of=old)
             if link is not None:
@@ -643,7 +660,7 @@ class Mesh:
                 await pair.hurry.wait()
 
     async def _dial(self, pair: _Pair, instead_of: PeerConnection | None = None) -> PeerConnection | None:
-        """One try: the link, up; None when one came up meanwhile that stays. Raises _DialFailed."""
+        """Dial once and return the connection, or None if a concurrent one won. Raises `_DialFailed`."""
         address = self._addresses[pair.peer]
         socket: PeerSocket | None = None
         link: PeerConnection | None = None
@@ -690,7 +707,7 @@ class Mesh:
         try:
             await socket.send(wire.encode_struct(wire.HELLO, hello))
             reply = await socket.receive()
-            # From here to the end nothing waits: whoever waits for `answer` finds the link.
+            # No awaits from here on, so that tasks waiting for `answer` find the connection.
             return self._handle_reply(pair, socket, address, hello, reply, found and found.role)
         finally:
             pair.hello_answered = None
@@ -752,7 +769,7 @@ class Mesh:
     # ---- accepting --------------------------------------------------------------------------------------------
 
     async def _accept(self, request: web.Request) -> web.StreamResponse:
-        """GET /cluster/link: a websocket; its first message is a hello."""
+        """Handle GET /cluster/link, a websocket whose first message is a hello."""
         certified = self._certified(request)
         if self.tls and certified is None:
             raise web.HTTPForbidden(text="a link needs a certificate of this cluster")
@@ -789,7 +806,7 @@ class Mesh:
         return websocket
 
     async def _greet(self, socket: PeerSocket, certified: PeerName | None) -> PeerConnection | None:
-        """Hear the hello and answer it; a link that is up is answered by its own writer."""
+        """Receive a hello and accept or refuse it. An accepted connection's writer sends the welcome."""
         try:
             async with asyncio.timeout(self.settings.hello_timeout_s):
                 first = await socket.receive()
@@ -803,7 +820,7 @@ class Mesh:
                 log.log(
                     logging.DEBUG
                     if link_or_refusal.code == "not_served"
-                    else logging.INFO,  # that one passes
+                    else logging.INFO,  # not_served is temporary
                     "link refused",
                     extra={"event": "links.refused", "peer": hello.node_id, "code": link_or_refusal.code},
                 )
@@ -839,7 +856,7 @@ class Mesh:
         pair = self._pair(peer, cls)
         if pair.hello_answered is not None and dial_conflicts.defers_response(self.node_id, peer):
             await asyncio.wait([pair.hello_answered])  # bounded by the dial's timeout, and the hello's
-        # From here to the end nothing waits.
+        # No awaits from here on.
         if self._closing:
             self._drop_if_unused(pair)
             return PeerRefusal(self.node_id, "not_served", "takes no links: it stops")
@@ -924,7 +941,7 @@ class Mesh:
             self._tick()
 
     def _tick(self) -> None:
-        """One timer for all links: pings, silence, idleness."""
+        """Check all connections for due pings, silence and idleness, using a single timer."""
         loop = asyncio.get_running_loop()
         now = loop.time()
         within_s = self._ping_interval_s_max
@@ -971,5 +988,5 @@ class Mesh:
 
 
 def _gone() -> web.Response:
-    """For a caller that hung up before the handshake; a websocket that never was cannot be closed."""
+    """Return the response for a client that left before the upgrade. An unprepared websocket cannot be closed."""
     return web.Response(status=503, text="the caller is gone")

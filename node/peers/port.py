@@ -1,4 +1,4 @@
-"""The cluster port of a node: one TCP port with the routes that serve other nodes; links begin as one of them."""
+"""A node's cluster port: the HTTP server for other nodes. Peer connections start as requests to it."""
 
 from __future__ import annotations
 
@@ -15,14 +15,17 @@ from node.tcp_listener import listen
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 KEEPALIVE_S: Final = 180.0
-"""A connection for requests that nobody uses is kept so long: a handshake costs as much as several of gossip's
-exchanges. Firewalls of clouds forget a silent connection after four minutes at the earliest."""
+"""How long an idle HTTP connection stays open.
+
+A handshake costs as much as several gossip exchanges. Cloud firewalls drop idle connections after four minutes at the
+earliest.
+"""
 _REQUEST_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Body of a request."""
+"""The maximum size of a request body."""
 
 
 class ClusterPort:
-    """Routes are added before it listens. Whoever connects and does not say what he wants is let go."""
+    """Serves the routes that were added before `listen`, and disconnects clients that send no request."""
 
     def __init__(self, tls: ssl.SSLContext | None, settings: PeerSettings) -> None:
         self._tls = tls
@@ -44,7 +47,7 @@ class ClusterPort:
         self._app.router.add_route(method, path, handler)
 
     async def listen(self, host: str, port: int) -> int:
-        """Bind TCP and answer from now on; the bound port. Raises OSError."""
+        """Start listening and return the bound port. Raises `OSError`."""
         if self._site is not None:
             raise RuntimeError("this mesh listens already")
         if self._runner is None:
@@ -53,8 +56,8 @@ class ClusterPort:
                 handle_signals=False,
                 access_log=None,
                 shutdown_timeout=0.5,
-                keepalive_timeout=KEEPALIVE_S + 5.0,  # who asks lets go first
-                lingering_time=1.0,  # for the rest of a body that nobody wants
+                keepalive_timeout=KEEPALIVE_S + 5.0,  # the client closes first
+                lingering_time=1.0,  # to drain an unread request body
             )
             await runner.setup()
             self._runner = runner
@@ -68,21 +71,20 @@ class ClusterPort:
         return site.port
 
     async def stop_listening(self) -> None:
-        """Take no more connections; those that are there stay."""
+        """Stop accepting connections. Existing ones stay open."""
         site, self._site = self._site, None
         if site is not None:
             await site.stop()
 
     async def close(self) -> None:
-        """End the connections too."""
+        """Stop listening and close all connections."""
         await self.stop_listening()
         if self._runner is not None:
             await self._runner.cleanup()
 
 
 class PendingConnections:
-    """Connections that have not asked for anything yet, whatever else they sent. Each has a time to do so; when there
-    are too many, the oldest is closed."""
+    """Closes connections that do not send a complete request in time, and the oldest if too many are waiting."""
 
     def __init__(self, settings: PeerSettings) -> None:
         self._patience_s = settings.handshake_timeout_s + settings.hello_timeout_s
@@ -90,7 +92,7 @@ class PendingConnections:
         self._silent: dict[web.RequestHandler, asyncio.TimerHandle] = {}
 
     def arrived(self, connection: web.RequestHandler) -> None:
-        """Its handshake begins now."""
+        """Start the timeout for a new connection, whose handshake starts now."""
         if len(self._silent) >= self._pending_max:
             self._close(next(iter(self._silent)))
         loop = asyncio.get_running_loop()
@@ -103,7 +105,7 @@ class PendingConnections:
 
     @web.middleware
     async def on_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """A whole request has come."""
+        """Cancel a connection's timeout when it has sent a request."""
         timer = self._silent.pop(request.protocol, None)
         if timer is not None:
             timer.cancel()
@@ -111,7 +113,7 @@ class PendingConnections:
 
 
 class ClusterPortSite(web.BaseSite):
-    """A TCP port on which whoever says nothing is let go; `web.TCPSite` would keep a silent connection for an hour."""
+    """An aiohttp site that drops silent connections, which `web.TCPSite` would leave open for an hour."""
 
     def __init__(
         self,
@@ -151,4 +153,4 @@ class ClusterPortSite(web.BaseSite):
             ssl_handshake_timeout=None if self._ssl_context is None else self._settings.handshake_timeout_s,
         )
         self.port = listener.port
-        self._server = listener  # type: ignore[assignment]  # it is closed, and nothing else
+        self._server = listener  # type: ignore[assignment]  # aiohttp only closes it

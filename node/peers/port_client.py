@@ -1,4 +1,4 @@
-"""Connections to the cluster ports of other nodes: websockets for links, kept connections for single requests."""
+"""The client for other nodes' cluster ports: websockets for peer connections, and keep-alive HTTP for requests."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from node.peers.connection import DialledSocket, PeerSocket
 from node.peers.port import KEEPALIVE_S
 
 _REQUESTS_MAX: Final = 64
-"""Requests to other nodes' routes at a time; more wait."""
+"""The maximum number of concurrent HTTP requests to other nodes. Further ones wait."""
 _ERROR_BYTES_MAX: Final = 400
-"""Of an answer that is none, for people."""
+"""The number of bytes that are read from an error response."""
 _opened: Final[ContextVar[list[socket.socket] | None]] = ContextVar("thaiyyal_dialled", default=None)
-"""Sockets of the running dial: aiohttp tells of a connection only when TLS is through, too."""
+"""The sockets of the current dial. aiohttp exposes a connection only after the TLS handshake."""
 
 
 class PeerRequestRefused(Unavailable):
-    """The other node answered, and not with what was asked for. `said`: its text."""
+    """Another node responded with an HTTP error."""
 
     def __init__(self, message: str, response_text: str) -> None:
         super().__init__(message)
@@ -33,10 +33,10 @@ class PeerRequestRefused(Unavailable):
 
 
 class PortClient:
-    """One node's way to all others."""
+    """Connects one node to the cluster ports of all others."""
 
     def __init__(self, tls: ssl.SSLContext | None, *, message_bytes_max: int) -> None:
-        """`message_bytes_max`: of a websocket."""
+        """Create the client. `message_bytes_max` limits websocket messages."""
         self._tls = tls
         self._scheme = "http" if tls is None else "https"
         self._message_bytes_max = message_bytes_max
@@ -44,11 +44,11 @@ class PortClient:
         self._requests: aiohttp.ClientSession | None = None
 
     def use_tls(self, context: ssl.SSLContext | None) -> None:
-        """For connections from now on; those that are there stay."""
+        """Set the TLS context for new connections. Existing ones are not affected."""
         self._tls = context
 
     async def connect(self, address: str, path: str) -> PeerSocket:
-        """A websocket. Raises one of CONNECTION_ERRORS. The caller holds the timeout."""
+        """Open a websocket. The caller sets the timeout. Raises one of `CONNECTION_ERRORS`."""
         if self._dials is None:
             self._dials = self._session(limit=0, sockets=_tracked_socket)
         websocket = await self._dials.ws_connect(
@@ -63,8 +63,11 @@ class PortClient:
         return PeerSocket(websocket, websocket.transport)
 
     async def post(self, address: str, path: str, body: bytes, *, answer_bytes_max: int) -> bytes:
-        """POST to another node's route over a kept connection. Raises OSError, aiohttp.ClientError, Refused for an
-        answer that is not 200, Unavailable for one that is too long. The caller holds the timeout."""
+        """POST to another node's route and return the response body. The caller sets the timeout.
+
+        Raises `OSError`, `aiohttp.ClientError`, `PeerRequestRefused` for any status but 200, or `Unavailable` if the
+        response is too large.
+        """
         if self._requests is None:
             self._requests = self._session(limit=_REQUESTS_MAX)
         async with self._requests.post(
@@ -107,7 +110,7 @@ class PortClient:
 
 
 class DialTimedOut(TimeoutError):
-    """`after_s`: the time that this dial had."""
+    """A dial timed out after `after_s` seconds."""
 
     def __init__(self, after_s: float) -> None:
         super().__init__(after_s)
@@ -118,8 +121,10 @@ class DialTimedOut(TimeoutError):
 async def dial_timeout(
     timeout_s: float, connected_timeout_s: float, is_wanted: Callable[[], bool]
 ) -> AsyncIterator[None]:
-    """Around `connect`. Raises DialTimedOut after `unheard_s`. It gets that time again and again, up to `taken_s`,
-    while the other machine has taken the connection and the dial `is_wanted`."""
+    """Limit the duration of a `connect`, raising `DialTimedOut` after `timeout_s`.
+
+    The limit is extended in steps, up to `connected_timeout_s`, while TCP is connected and `is_wanted()` is true.
+    """
     loop, opened = asyncio.get_running_loop(), list[socket.socket]()
     limit_s = max(timeout_s, connected_timeout_s)
     timer: asyncio.TimerHandle
@@ -161,7 +166,7 @@ def _is_connected(opened: socket.socket) -> bool:
 
 
 def explain_dial_error(address: str, error: Exception) -> str:
-    """Why `connect` failed, for people."""
+    """Return a readable reason why `connect` failed."""
     match error:
         case aiohttp.ClientConnectorCertificateError():
             return f"{address} belongs to another cluster: its certificate is not of our authority"

@@ -1,4 +1,4 @@
-"""Raft's frames over links of class `raft`."""
+"""Carries Raft's frames over peer connections of class `raft`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from raft.transport import OnFrame, OnLinkClosed
 
 
 class MeshTransport:
-    """`raft.transport.Transport`. Links to the members of the log are kept up; frames go to anybody who has a link
-    with us, so that a learner can answer a leader that it does not know yet."""
+    """Implements `raft.transport.Transport`, and maintains connections to the Raft members.
+
+    Frames can be sent to any connected peer, so that a learner can respond to a leader that it does not know yet.
+    """
 
     def __init__(self, mesh: Mesh) -> None:
         self._mesh = mesh
@@ -29,8 +31,9 @@ class MeshTransport:
         self._mesh.handle(TrafficClass.RAFT, on_frames=self._on_frames, on_down=self._on_down)
 
     def set_members(self, addresses: Mapping[str, str]) -> None:
-        """Want links to these and to nobody else. The log's addresses only serve where the mesh knows none: gossip's
-        are newer."""
+        """Maintain connections to exactly these members. Their addresses are a fallback, because gossip's
+        are newer.
+        """
         members = {peer for peer in addresses if peer != self._mesh.node_id}
         for peer in sorted(self._members - members):
             self._mesh.want(peer, TrafficClass.RAFT, False)
@@ -44,7 +47,7 @@ class MeshTransport:
         self._mesh.send(to, TrafficClass.RAFT, frame)
 
     async def close(self) -> None:
-        """The mesh stays; nothing more is delivered to the log."""
+        """Stop delivering frames to Raft. The mesh stays open."""
         self._closed = True
         for peer in sorted(self._members):
             self._mesh.want(peer, TrafficClass.RAFT, False)

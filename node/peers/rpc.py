@@ -1,9 +1,11 @@
-"""Requests and answers between nodes, over links of class `api`.
+"""Remote calls and streams between nodes, over peer connections of class `api`.
 
-A call that was not sent is `Unavailable` (definite: nothing happened). A call whose link broke, or whose time ended,
-after it was sent is `OutcomeUnknown`. A caller that is cancelled, or gone, has its handler cancelled at the other side:
-work that must not be lost does not live in a handler. It has the `current_caller`
-of whoever calls. Streams send at most a window of chunks ahead of their reader.
+A call that was not sent raises `Unavailable`, which is definite. A call that was sent and then timed out or lost its
+connection raises `OutcomeUnknown`.
+
+If the calling side is cancelled or disconnects, the remote handler is cancelled, so work that must not be lost cannot
+run in a handler. Handlers see the sender's `current_caller`. A stream sends at most one window of chunks in advance of
+its reader.
 """
 
 from __future__ import annotations
@@ -42,14 +44,17 @@ ServeStream = Callable[[str, bytes], AsyncIterator[bytes]]
 
 WINDOW_CHUNKS: Final = 16
 SERVED_MAX: Final = 32_768
-"""Calls and streams served at a time, of all peers: 10,000 and more may wait for results. More are `Overloaded`."""
+"""The maximum concurrent incoming calls and streams, beyond which they get `Overloaded`.
+
+It is high because 10,000 or more calls may be waiting for results.
+"""
 CONNECT_WAIT_S: Final = 5.0
-"""How long a call waits for a link to come up, within its own timeout."""
-_ENVELOPE_BYTES: Final = 1024  # id, method and msgpack's own bytes beside a payload
+"""The maximum time that a call waits for a connection, within its own timeout."""
+_ENVELOPE_BYTES: Final = 1024  # allowance for the id, method and msgpack overhead
 
 
 class PeerRpcStats(msgspec.Struct, frozen=True, kw_only=True):
-    """Totals since the start, but for the two that say how many there are now."""
+    """RPC statistics since startup. `pending` and `served_now` are current values."""
 
     pending: int
     served_now: int
@@ -59,11 +64,11 @@ class PeerRpcStats(msgspec.Struct, frozen=True, kw_only=True):
     refused: int
     garbage: int
     late: int
-    """Answers that nobody waits for any more."""
+    """Responses that arrived after the caller stopped waiting."""
 
 
 class PeerRpc:
-    """Both sides of calls: `serve…` before links come up, then `call` and `stream`. Everything on one event loop."""
+    """A node's RPC client and server. Register handlers before peers connect, and use it from one event loop."""
 
     def __init__(
         self, mesh: Mesh, *, served_max: int = SERVED_MAX, link_wait_s: float = CONNECT_WAIT_S
@@ -74,7 +79,7 @@ class PeerRpc:
         self._payload_bytes_max = mesh.settings.api.frame_bytes_max - _ENVELOPE_BYTES
         self._methods: dict[str, ServeCall] = {}
         self._streams: dict[str, ServeStream] = {}
-        self._last_id = secrets.randbits(40)  # a restarted node does not take answers to its former self
+        self._last_id = secrets.randbits(40)  # random, so that responses to an earlier process do not match
         self._outgoing: dict[int, _OutgoingCall] = {}
         self._incoming: dict[tuple[str, int], _IncomingCall] = {}
         self._served_peak = 0
@@ -83,14 +88,16 @@ class PeerRpc:
         mesh.handle(TrafficClass.API, on_frames=self._on_frames, on_down=self._on_disconnect)
 
     def serve(self, method: str, handler: ServeCall) -> None:
-        """`handler(caller's node id, payload)` answers. A ThaiyyalError that it raises travels with its fields; any
-        other exception is logged here and told as an internal error. It is cancelled when the caller gives up or its
-        link breaks."""
+        """Register `handler(node_id, payload)` for a method.
+
+        A `ThaiyyalError` is sent to the caller with its fields. Any other exception is logged and reported as an
+        internal error. The handler is cancelled if the caller gives up or disconnects.
+        """
         self._check_rule(method)
         self._methods[method] = handler
 
     def serve_stream(self, method: str, handler: ServeStream) -> None:
-        """The same for a stream of chunks. The iterator is closed when the caller stops to read."""
+        """Register a streaming handler, like `serve`. Its iterator is closed when the caller stops reading."""
         self._check_rule(method)
         self._streams[method] = handler
 
@@ -102,20 +109,23 @@ class PeerRpc:
             )
 
     def methods(self) -> frozenset[str]:
-        """Everything that is served, calls and streams."""
+        """Return the names of all registered methods, including streams."""
         return frozenset((*self._methods, *self._streams))
 
     def role_of(self, peer: str) -> NodeRole | None:
-        """What a caller may be, by its certificate; None: it is this node, or nobody knows."""
+        """Return the role in a peer's certificate, or None if it is unknown or the peer is this node."""
         return self._mesh.role_of(peer, TrafficClass.API)
 
     def reaches(self, peer: str) -> bool:
-        """Is there any link to it now? Then it lives, and one for a call is made in a moment."""
+        """Return whether any connection to the peer is up, in which case one for calls can be opened quickly."""
         return any(self._mesh.is_up(peer, cls) for cls in TrafficClass)
 
     async def call(self, peer: str, method: str, payload: bytes, *, timeout_s: float | None) -> bytes:
-        """The answer. Raises what the handler raised; Unavailable, TooLarge, Overloaded (definite) when nothing was
-        sent; OutcomeUnknown when the link broke or `timeout_s` ended after it was sent."""
+        """Call a method on a peer and return the response.
+
+        Raises the handler's error. Raises `Unavailable`, `TooLarge` or `Overloaded`, all definite, if nothing was sent.
+        Raises `OutcomeUnknown` if the connection broke or `timeout_s` expired after sending.
+        """
         if peer == self._mesh.node_id:
             return await self._call_here(method, payload, timeout_s)
         deadline = None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
@@ -131,7 +141,7 @@ class PeerRpc:
             self._finish(outgoing)
 
     async def stream(self, peer: str, method: str, payload: bytes) -> AsyncIterator[bytes]:
-        """The chunks. Raises as `call` does, a broken link in the middle included; close it (aclose) to stop early."""
+        """Yield the chunks of a streaming method. Raises like `call`, even mid-stream. Use `aclose` to stop early."""
         if peer == self._mesh.node_id:
             async for chunk in self._stream_here(method, payload):
                 yield chunk
@@ -155,7 +165,7 @@ class PeerRpc:
             self._finish(outgoing)
 
     async def close(self) -> None:
-        """End what is served, and what is waited for."""
+        """Cancel all incoming calls and fail all outgoing ones."""
         self._closed = True
         for outgoing in list(self._outgoing.values()):
             outgoing.fail(OutcomeUnknown(f"this node stopped while it waited for {outgoing.method}"))
@@ -208,12 +218,12 @@ class PeerRpc:
         return outgoing
 
     def _finish(self, outgoing: _OutgoingCall) -> None:
-        """The caller has its end; the other side is told to stop if it still works on it."""
+        """Clean up an outgoing call, and cancel it on the peer if it is still running there."""
         known = self._outgoing.pop(outgoing.id, None)
         if not outgoing.response.done():
             outgoing.response.cancel()
         elif not outgoing.response.cancelled():
-            outgoing.response.exception()  # seen, whether or not the caller came to read it
+            outgoing.response.exception()  # retrieve it, in case the caller did not
         if known is not None and not outgoing.ended:
             self._mesh.send(outgoing.peer, TrafficClass.API, encode(RpcCancel(outgoing.id)))
 
@@ -377,7 +387,7 @@ class PeerRpc:
                 if not await self._mesh.send_with_backpressure(
                     peer, TrafficClass.API, encode(StreamChunk(request.id, chunk))
                 ):
-                    return  # the link is down, its caller knows
+                    return  # the caller notices the disconnect
         finally:
             await _close_iterator(chunks)
 
@@ -388,7 +398,7 @@ class PeerRpc:
 
 
 class _OutgoingCall:
-    """One call or stream that waits for its answer."""
+    """A call or stream that is waiting for its response."""
 
     def __init__(self, call_id: int, peer: str, method: str) -> None:
         self.id = call_id
@@ -398,7 +408,7 @@ class _OutgoingCall:
         self.chunks: deque[bytes] = deque()  # at most a window
         self.news = asyncio.Event()
         self.ended = False
-        """The other side is done with it."""
+        """Whether the peer has finished with the call."""
 
     def take(self, message: RpcResponse | SerializedError | StreamChunk | StreamEnd) -> None:
         match message:

@@ -1,6 +1,6 @@
-"""What `Calls` says on links of class `api`: frozen structs in msgpack, one to a frame.
+"""The messages that `PeerRpc` sends on `api` connections, as one msgpack struct per frame.
 
-Unknown kinds and fields belong to newer versions and are ignored (kinds are counted).
+Unknown message types and fields come from newer versions and are ignored. Unknown types are counted.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from node.failure import SerializedError
 
 
 class RpcRequest(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """Run a method. `id` is the caller's, unique for its process."""
+    """A request to run a method. `id` is unique within the calling process."""
 
     id: int
     method: str
     payload: bytes
     window: int = 0
-    """Chunks that may be sent ahead; 0: one answer, no stream."""
+    """The number of chunks that may be sent in advance, or 0 for a single response."""
     caller: Caller | None = None
-    """For whom; None: for the calling node itself."""
+    """The authenticated caller, or None if the node calls on its own behalf."""
 
 
 class RpcResponse(Struct, frozen=True, array_like=True, tag=2, gc=False):
@@ -32,7 +32,7 @@ class RpcResponse(Struct, frozen=True, array_like=True, tag=2, gc=False):
 
 
 class RpcCancel(Struct, frozen=True, array_like=True, tag=4, gc=False):
-    """The caller no longer wants it."""
+    """Cancels a call or stream."""
 
     id: int
 
@@ -43,13 +43,13 @@ class StreamChunk(Struct, frozen=True, array_like=True, tag=5, gc=False):
 
 
 class StreamEnd(Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """The stream ended well."""
+    """Signals the successful end of a stream."""
 
     id: int
 
 
 class StreamCredit(Struct, frozen=True, array_like=True, tag=7, gc=False):
-    """So many chunks were consumed: as many more may come."""
+    """Reports consumed chunks, which allows the sender to send that many more."""
 
     id: int
     chunks: int
@@ -59,4 +59,4 @@ Message = RpcRequest | RpcResponse | SerializedError | RpcCancel | StreamChunk |
 
 encode: Final = msgspec.msgpack.Encoder().encode
 decode: Final = msgspec.msgpack.Decoder(Message).decode
-"""Raises msgspec.MsgspecError or UnicodeDecodeError."""
+"""Decodes a frame. Raises `msgspec.MsgspecError` or `UnicodeDecodeError`."""

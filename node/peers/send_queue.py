@@ -1,4 +1,4 @@
-"""What waits to be sent on one link: bounded in bytes, handed out in messages."""
+"""The outgoing frames of one peer connection, limited in bytes and batched into messages."""
 
 from __future__ import annotations
 
@@ -8,26 +8,26 @@ from typing import Final
 from node.peers import wire
 
 FRAME_OVERHEAD_BYTES: Final = 64
-"""Counted per frame beside its bytes, so that many tiny frames are bounded too."""
+"""The size that is added per frame, so that the limit also applies to many tiny frames."""
 
 
 class SendQueue:
-    """Frames in order. One owner: its link."""
+    """A FIFO queue of frames, owned by one connection."""
 
     def __init__(self, *, frame_bytes_max: int, queue_bytes_max: int, message_bytes_max: int) -> None:
         self._frame_bytes_max = frame_bytes_max
         self._queue_bytes_max = queue_bytes_max
         self._message_bytes_max = message_bytes_max
         self._frames: deque[bytes] = deque()
-        self._split: memoryview | None = None  # what is left of a long frame that goes in pieces
+        self._split: memoryview | None = None  # the rest of a large frame that is sent in pieces
         self._taken_bytes = self._taken_frames = 0  # of the message that was handed out last
         self.written_frames = 0
         self.queued_bytes = 0
-        """Of frames not yet handed to the connection."""
+        """The size of the frames that have not yet been written to the socket."""
         self.peak_bytes = 0
 
     def put(self, frame: bytes) -> bool:
-        """Queue; False when the frame is too long or the queue full."""
+        """Queue a frame. Returns False if it is too large or the queue is full."""
         size = len(frame) + FRAME_OVERHEAD_BYTES
         queued = self.queued_bytes + size
         if queued > self._queue_bytes_max + FRAME_OVERHEAD_BYTES or len(frame) > self._frame_bytes_max:
@@ -39,15 +39,15 @@ class SendQueue:
         return True
 
     def shorten_messages(self, bytes_max: int) -> None:
-        """From the next one on."""
+        """Lower the size limit for subsequent messages."""
         self._message_bytes_max = min(self._message_bytes_max, bytes_max)
 
     def has_space(self, frame_bytes: int) -> bool:
-        """Would a frame of this size be taken now, with some air left?"""
+        """Return whether the queue is empty, or would be at most half full with a frame of this size."""
         return self.queued_bytes == 0 or 2 * (self.queued_bytes + frame_bytes) <= self._queue_bytes_max
 
     def take(self) -> bytes | bytearray | None:
-        """The next message, None when nothing waits. `written` must follow when the connection has taken it."""
+        """Return the next message, or None if the queue is empty. Call `written` after sending it."""
         if self._split is not None:
             return self._take_piece(self._split)
         frames = self._frames
@@ -69,13 +69,13 @@ class SendQueue:
         return wire.encode_frames(batch)
 
     def written(self) -> None:
-        """The message handed out last is with the connection."""
+        """Record that the last message from `take` was written to the socket."""
         self.queued_bytes -= self._taken_bytes
         self.written_frames += self._taken_frames
         self._taken_bytes = self._taken_frames = 0
 
     def clear(self) -> None:
-        """The link is gone, and with it what waited."""
+        """Discard all frames after the connection has closed."""
         self._frames.clear()
         self._split = None
         self.queued_bytes = self._taken_bytes = self._taken_frames = 0

@@ -1,4 +1,4 @@
-"""Knobs and bounds of the links."""
+"""Settings and limits of peer connections."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PROTOCOL_MAX: Final = 1
 
 
 class TrafficClass(StrEnum):
-    """A kind of traffic with links of its own."""
+    """A kind of traffic that has its own connections."""
 
     RAFT = "raft"
     TASK = "task"
@@ -22,7 +22,7 @@ class TrafficClass(StrEnum):
 
 
 class TrafficLimits(Struct, frozen=True, kw_only=True):
-    """What one link of a class may hold, and how often it asks whether the other side is there."""
+    """The size limits and ping interval for each connection of one traffic class."""
 
     frame_bytes_max: int
     """Maximum frame size on this type of peer connection. A larger frame is not sent, and receiving one closes the
@@ -42,7 +42,7 @@ class TrafficLimits(Struct, frozen=True, kw_only=True):
 
 
 class PeerSettings(Struct, frozen=True, kw_only=True):
-    """Defaults fit a LAN; the bounds are per link."""
+    """Settings of peer connections. The defaults suit a LAN, and size limits apply per connection."""
 
     raft: TrafficLimits = TrafficLimits(
         frame_bytes_max=8 * MIB, queue_bytes_max=32 * MIB, ping_interval_s=0.5

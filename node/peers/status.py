@@ -1,4 +1,4 @@
-"""What can be read about links, frozen."""
+"""Immutable status snapshots of peer connections and the mesh."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from node.peers.settings import TrafficClass
 
 
 class PeerConnectionStatus(Struct, frozen=True, kw_only=True):
-    """One pair and class: its link, or why there is none. Counters are of the present (or last) link but for
-    `dropped_frames` and `dials`, which count since the start."""
+    """The status of the connection to one peer for one traffic class.
+
+    Counters cover the current or last connection, except `dropped_frames` and `dials`, which are totals since startup.
+    """
 
     peer: str
     cls: TrafficClass
@@ -17,9 +19,9 @@ class PeerConnectionStatus(Struct, frozen=True, kw_only=True):
     wanted: bool
     outgoing: bool
     address: str | None
-    """Where it would be dialled."""
+    """The address at which the peer is dialled."""
     rtt_s: float | None
-    """Smoothed round-trip time; None until the first answer."""
+    """The smoothed round-trip time, or None before the first pong."""
     queued_bytes: int
     queued_bytes_peak: int
     sent_frames: int
@@ -28,14 +30,14 @@ class PeerConnectionStatus(Struct, frozen=True, kw_only=True):
     received_bytes: int
     unknown_messages: int
     dropped_frames: int
-    """Not queued: no link, or its queue was full."""
+    """Frames that were not queued, because there was no connection or its queue was full."""
     dials: int
     connected_at: float | None
     """Unix time."""
     version: str
-    """The peer's; "" when not known."""
+    """The peer's version, or "" if unknown."""
     last_error: str
-    """Why the last dial failed or the last link ended; "" while up."""
+    """The reason why the last dial failed or the last connection ended, or "" while connected."""
 
 
 class MeshStats(Struct, frozen=True, kw_only=True):
@@ -47,4 +49,4 @@ class MeshStats(Struct, frozen=True, kw_only=True):
     hellos_refused: int
     hellos_malformed: int
     handler_errors: int
-    """Exceptions out of handlers of frames; each is logged, its message is lost."""
+    """The number of exceptions that handlers raised. Each is logged, and the frames being handled are lost."""

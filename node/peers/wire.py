@@ -1,12 +1,12 @@
-"""Messages on a link: one byte of kind, then the body. Pure byte work.
+"""Encodes the messages of a peer connection: one type byte, followed by the body.
 
-    hello, welcome, refusal   the first message each way (hello.py), msgpack
-    frames                    msgpack array of byte strings: what was sent in one turn, in order
-    piece, last piece         of a frame too long for one message
-    ping, pong                eight bytes that come back as they were
-    bye                       msgpack string: why the sender closes the link
+    hello, welcome, refusal   the first message in each direction (`hello.py`), in msgpack
+    frames                    a msgpack array of the frames from one loop iteration, in order
+    piece, last piece         part of a frame that is too large for one message
+    ping, pong                eight bytes that are echoed
+    bye                       a msgpack string with the reason for closing
 
-Other kinds belong to newer versions: counted and ignored.
+Other types come from newer versions, and are counted and ignored.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ PONG: Final = 8
 BYE: Final = 9
 
 BATCH_FRAMES_MAX: Final = 4096
-"""Frames in one message: a message of empty frames must end somewhere."""
+"""The maximum number of frames per message. The byte limit alone would not bound empty frames."""
 PING_BYTES: Final = 8
 BYE_BYTES_MAX: Final = 1024
 MESSAGE_OVERHEAD_BYTES: Final = 64 * 1024
-"""A message of `message_bytes_max` bytes of frames is at most this much longer: kind, array and five bytes a frame."""
+"""The maximum framing overhead of a message: the type byte, the array header, and five bytes per frame."""
 
 _encoder: Final = msgspec.msgpack.Encoder()
 _frames_decoder: Final = msgspec.msgpack.Decoder(list[bytes])
@@ -39,7 +39,7 @@ _text_decoder: Final = msgspec.msgpack.Decoder(str)
 
 
 class MalformedPeerMessage(Exception):
-    """The other side sent what cannot be read; nothing after it can be trusted."""
+    """The peer sent an invalid message, so nothing after it can be trusted."""
 
 
 def encode_frames(frames: Sequence[bytes]) -> bytearray:
@@ -50,7 +50,7 @@ def encode_frames(frames: Sequence[bytes]) -> bytearray:
 
 
 def decode_frames(message: bytes) -> list[bytes]:
-    """Raises Garbage."""
+    """Decode a batch of frames. Raises `MalformedPeerMessage`."""
     try:
         return _frames_decoder.decode(memoryview(message)[1:])
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -78,7 +78,7 @@ def encode_bye(reason: str) -> bytes:
 
 
 def decode_bye(message: bytes) -> str:
-    """The reason; a text that says so when it cannot be read."""
+    """Return the reason in a bye message, or a placeholder if it cannot be decoded."""
     try:
         return _text_decoder.decode(message[1 : 1 + BYE_BYTES_MAX])
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -86,7 +86,7 @@ def decode_bye(message: bytes) -> str:
 
 
 class FrameAssembler:
-    """Puts long frames together again, up to a bound."""
+    """Reassembles large frames from their pieces, up to a size limit."""
 
     def __init__(self, frame_bytes_max: int) -> None:
         self._frame_bytes_max = frame_bytes_max
@@ -94,7 +94,7 @@ class FrameAssembler:
         self._bytes = 0
 
     def add(self, message: bytes) -> bytes | None:
-        """The frame, once its last piece is here. Raises Garbage when it grows over the bound."""
+        """Add a piece, and return the frame if it is complete. Raises `MalformedPeerMessage` above the limit."""
         self._bytes += len(message) - 1
         if self._bytes > self._frame_bytes_max:
             raise MalformedPeerMessage(f"a frame of more than {self._frame_bytes_max} bytes")

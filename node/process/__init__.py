@@ -1,6 +1,6 @@
-"""One node in its process: settings, start and stop, signals.
+"""The process of one node: its settings, startup, shutdown and signal handling.
 
-`main.py` is the process. `peer.py` has the order in which a node starts and stops, `assembly.py` makes its parts;
-`links.py`, `voter.py` and `runners.py` are those that consist of several. `founding.py` settles who it is at its first
-start.
+Read `peer.py` first. It has the order in which a node starts and stops. `main.py` runs it as a process. `assembly.py`
+creates the components, and `network.py`, `voter.py` and `worker.py` each assemble a group of them. `lifecycle.py`
+closes them. `bootstrap.py` creates the node's identity on its first start.
 """

@@ -1,7 +1,8 @@
-"""What a person is told when a node does not get on: what is wrong, and what to type. Pure.
+"""Explains why a node is not ready, and which commands fix it. This module has no side effects.
 
-A node that waits for others may be right to: they are started after it, or a network is mended. So it goes on, and says
-after `ADVICE_S` what it waits for. Where waiting cannot help, the advice is final and the node ends with it.
+Waiting is often correct, because the other nodes may start later or the network may recover. So the node keeps trying,
+and reports after `ADVICE_S` what it is waiting for. If waiting cannot help, the advice is final and the node exits with
+it.
 """
 
 from __future__ import annotations
@@ -23,8 +24,10 @@ _OTHER_ADDRESS: Final = frozenset({"unreachable", "not_a_node", "address_invalid
 
 
 class StartupAdvice(NamedTuple):
-    """`about` is one word: while it stays, it need not be said again. `commands` are to be typed in this order, as they
-    are but for words in capitals."""
+    """A diagnosis, with the commands to run in order. Capitalized words in them are placeholders.
+
+    `topic` is one word. The advice need not be repeated while the topic stays the same.
+    """
 
     topic: str
     text: str
@@ -37,30 +40,28 @@ class StartupAdvice(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NotReadyState:
-    """What a node that is not ready knows of itself and the others."""
+    """The facts that a node that is not ready knows about itself and its peers."""
 
     node_id: str
     data_dir: Path
     command: StartCommand
     reason: str  # why it is not ready
-    removed: bool = False  # another member says so
-    api: str = ""  # where commands reach it, unless they find it by themselves
+    removed: bool = False  # according to another member
+    api: str = ""  # the `--node` value for commands, or "" if they need none
     places: Sequence[str] = ()  # where it looks for others
-    refused_at: Sequence[str] = ()  # those where a member says that this node was removed
-    foreign: Collection[
-        str
-    ] = ()  # those where another cluster answers, when nobody is to be hoped for at the rest
-    alone: bool = False  # nobody answers
-    last_error: str = ""  # of the search for others
-    silent: Mapping[str, str] = field(
-        default_factory=dict
-    )  # voters by the log here that do not answer: id -> address
-    voters: int = 0  # by the log here; 0 without one
+    refused_at: Sequence[str] = ()  # addresses that report this node as removed
+    # addresses of another cluster, if none of the remaining ones is promising
+    foreign: Collection[str] = ()
+    alone: bool = False  # No peer responds.
+    last_error: str = ""  # from peer discovery
+    # unresponsive voters according to the local log: ID -> address
+    silent: Mapping[str, str] = field(default_factory=dict)
+    voters: int = 0  # according to the local log; 0 without one
     is_spread: bool = False  # the cluster has several regions
 
 
 def advise(state: NotReadyState) -> StartupAdvice:
-    """For a node that has not been ready for `ADVICE_S`."""
+    """Return the advice for a node that has not been ready for `ADVICE_S`."""
     if state.removed:
         return StartupAdvice(
             "removed",
@@ -101,7 +102,7 @@ def advise(state: NotReadyState) -> StartupAdvice:
             "This node goes on trying: start the others. If "
             "they are elsewhere, stop this node and name the cluster port of one of them (`thaiyyal-node members` "
             "shows it as ADDRESS):",
-            (state.command.with_options(join=_ADDRESS_PLACEHOLDER, token=None),),  # a member needs none
+            (state.command.with_options(join=_ADDRESS_PLACEHOLDER, token=None),),  # A member needs no token.
         )
     return StartupAdvice(
         "leader",
@@ -115,8 +116,10 @@ def advise(state: NotReadyState) -> StartupAdvice:
 def commands_after_join_refusal(
     reason: str, *, place: str, data_dir: Path, command: StartCommand
 ) -> tuple[str, ...]:
-    """What to type when a first start with --join has ended; `reason` is a code of `JoinRefused`, `place` the cluster
-    port that was found instead of what was asked for."""
+    """Return the commands to run after a first start with `--join` has failed.
+
+    `reason` is a code of `JoinRefused`. `address` is the cluster port that was found in place of the given one.
+    """
     make_token = command.subcommand("token", "create")
     if reason in _NEW_TOKEN:
         return (make_token, command.with_options(token=TOKEN_PLACEHOLDER))
@@ -128,10 +131,9 @@ def commands_after_join_refusal(
 
 
 def _rejoin(state: NotReadyState) -> tuple[str, ...]:
-    """From a member that can never be one again to a new one, on the same machine."""
-    address = next(
-        iter((*state.foreign, *state.refused_at, *state.places)), _ADDRESS_PLACEHOLDER
-    )  # somebody answers there
+    """Return the commands that replace a former member with a new node on the same machine."""
+    # Prefer an address that responded.
+    address = next(iter((*state.foreign, *state.refused_at, *state.places)), _ADDRESS_PLACEHOLDER)
     return (
         state.command.subcommand("token", "create"),
         _move(state.data_dir, state.node_id),

@@ -1,4 +1,4 @@
-"""Where the API of one node is: for people, for this user's own commands, for other machines."""
+"""The addresses of a node's API: for users, for local commands, and for other machines."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from node.process.settings import NodeSettings, is_wildcard
 log = logging.getLogger(__name__)
 
 _DEFAULT: Final = "127.0.0.1:7410"
-"""Where commands look for a node."""
+"""The address at which commands look for a node by default."""
 
 
 class ApiEndpoint:
-    """Known from `bound` on, which the server calls. `tls` is None where the API speaks plain HTTP."""
+    """The location of the API, known once the server calls `on_bound`. `tls` is None for plain HTTP."""
 
     def __init__(self, settings: NodeSettings, identity_manager: IdentityManager) -> None:
-        """Raises ApiTlsInvalid."""
+        """Set up TLS if it is enabled. Raises `ApiTlsInvalid`."""
         self._settings = settings
         uses_tls = settings.access.uses_tls(settings.api.host)
         self.tls = ApiTls(settings.access, lambda: identity_manager.identity) if uses_tls else None
@@ -30,7 +30,7 @@ class ApiEndpoint:
         identity_manager.add_listener(self._identity_changed)
 
     def on_bound(self, host: str, port: int) -> None:
-        """The commands of this user are let in from the first request on."""
+        """Record the address, and publish the local credential so that it works from the first request."""
         self.address = host, port
         self.credential.publish(
             self._settings.data_dir,
@@ -43,32 +43,32 @@ class ApiEndpoint:
 
     @property
     def url(self) -> str:
-        """As it was bound."""
+        """The URL with the host and port that the server is bound to."""
         return self._url(host_and_port(*self.address))
 
     def node_option(self) -> str:
-        """What commands on this machine need for --node; "" when they find this node without."""
+        """Return the `--node` value for commands on this machine, or "" if they need none."""
         here = self._local_address()
         return "" if here == _DEFAULT else here
 
     def external_address(self, cluster_address: str) -> str:
-        """Where clients of other machines find it: not at a wildcard."""
+        """Return the `host:port` for other machines, using the cluster host in place of a wildcard."""
         host, port = self.address
         return host_and_port(
             cluster_address.rpartition(":")[0].strip("[]") if is_wildcard(host) else host, port
         )
 
     def public_url(self, cluster_address: str) -> str:
-        """What stands in addresses that are handed out."""
+        """Return the base of the URLs that the node hands out."""
         public = next(iter(self._settings.api.public_urls), "")
         return public.rstrip("/") or self._url(self.external_address(cluster_address))
 
     def trusted_certificate(self) -> str:
-        """The certificate (PEM) that clients can trust; "" when theirs come from elsewhere."""
+        """Return the certificate (PEM) for clients to trust, or "" if they get their trust elsewhere."""
         return "" if self.tls is None else self.tls.trusted
 
     def log_console_url(self) -> None:
-        """To whoever reads the first lines of the log."""
+        """Log the URL of the web console at startup."""
         where = self.node_option()
         log.info(
             "the web console is there",
@@ -89,7 +89,7 @@ class ApiEndpoint:
         return host_and_port("127.0.0.1" if is_wildcard(host) else host, port)
 
     def _identity_changed(self, before: NodeIdentity, now: NodeIdentity) -> None:
-        """The commands of this user trust the API by the CA that stands in their credential."""
+        """Republish the local credential if the CA changed, because local commands verify the API with it."""
         if (before.ca_cert, before.also_trusted) == (now.ca_cert, now.also_trusted):
             return
         try:
@@ -102,5 +102,5 @@ class ApiEndpoint:
 
 
 def host_and_port(host: str, port: int) -> str:
-    """`host:port`, an IPv6 address in brackets."""
+    """Return `host:port`, with an IPv6 address in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -1,7 +1,7 @@
-"""The parts of one node, made for each other. Nothing listens, waits or works yet: peer.py has the order of that.
+"""Creates and connects the components of one node. `peer.py` then starts them in order.
 
-What is open once it is made is given to `Parts`, which closes the last one first: the runners, the log, what used it,
-the links, the stores.
+Components that need closing are registered with `NodeLifecycle`, which closes them in reverse order: the runners, the
+log, the users of the log, the peer connections, and the stores.
 """
 
 from __future__ import annotations
@@ -55,11 +55,11 @@ from node.worker.messages import LogLine
 from node.worker.scheduling.output_buffer import log_to_logger
 
 TRACE_FLUSH_S: Final = 0.5
-"""At a stop: for the last spans; a collector that is slow loses them."""
+"""The time for exporting the last spans at shutdown. They are lost if the collector is slower."""
 
 
 class NodeAssembly:
-    """Everything of one node but its API. `voter` is None on one that only works."""
+    """All components of one node except its API. `voter` is None on a worker-only node."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class NodeAssembly:
         user_types: Mapping[str, StepType],
         lifecycle: NodeLifecycle,
     ) -> None:
-        """Raises sqlite3.Error, StoreDamaged, ApiTlsInvalid, TracingUnavailable."""
+        """Build the components. Raises `sqlite3.Error`, `StoreDamaged`, `ApiTlsInvalid` or `TracingUnavailable`."""
         self.settings = settings
         directory, cluster = settings.data_dir, settings.cluster
         coordinator = None
@@ -128,7 +128,7 @@ class NodeAssembly:
         self.access_broker = AccessBroker(self.vault)
         self.hosts = HostManager(settings.worker, self.access_broker, self.vault)
         self.background: dict[str, BackgroundService] = {}
-        """What features do in it, by their names."""
+        """The background services of features, by name."""
         node_context = NodeContext(
             node_id=links.node_id,
             cluster_id=links.cluster_id,
@@ -258,7 +258,7 @@ class NodeAssembly:
                 coordinator.leader.dispatcher.on_dispatched = partial(record_wait_span, self.tracer)
 
     def cluster_level(self) -> int:
-        """As far as this node has heard."""
+        """Return the highest cluster feature level that this node knows of."""
         announced = self.runners.agent.cluster_level
         return announced if self.voter is None else max(announced, self.voter.coordinator.cluster_level())
 
@@ -268,7 +268,7 @@ class NodeAssembly:
             service.on_step_logs(lines)
 
     def report_call(self, call: ReportedCall) -> None:
-        """Of a call that leaves no command in the log."""
+        """Notify the background services of a call that writes no command to the log."""
         for service in self.background.values():
             service.on_audit_event(call)
 

@@ -1,4 +1,4 @@
-"""Who this node is: read from its data directory, or settled at its first start by founding or joining a cluster."""
+"""Loads a node's identity, or creates it on the first start by founding or joining a cluster."""
 
 from __future__ import annotations
 
@@ -33,46 +33,46 @@ log = logging.getLogger(__name__)
 
 FOUNDING: Final = "founding"
 HAS_LOG: Final = Path("security", "has_log")
-"""Beside the identity, which is what would give a vote to an empty log."""
+"""The marker that this node has a log. It is stored with the identity, which would let an empty log vote."""
 _PORT_TRIES: Final = 16
 _API_KINDS: Final = (socket.SOCK_STREAM,)
 _CLUSTER_KINDS: Final = (socket.SOCK_STREAM, socket.SOCK_DGRAM)
 
 
 class CannotJoin(ThaiyyalError):
-    """The first start as a member is not possible as it was asked for."""
+    """The node cannot join a cluster with the given options."""
 
     code = "cannot_join"
     definite = True
 
 
 class CannotListen(ThaiyyalError):
-    """A port or an address that the node was told to listen on is not to be had."""
+    """The configured port or address is not available."""
 
     code = "cannot_listen"
     definite = True
 
 
 class ListenSettingsInvalid(CannotListen):
-    """Not as it was told to: only other settings help."""
+    """The node can never listen with these settings, so a restart does not help."""
 
 
 class NodeCertificateExpired(ThaiyyalError):
-    """The node was away for longer than its certificate lived, and nobody here can sign another one."""
+    """The node's certificate expired while it was offline, and it has no CA key to sign a new one."""
 
     code = "certificate_ended"
     definite = True
 
 
 class LogLost(ThaiyyalError):
-    """The identity is that of a node with a log, and the log is not there."""
+    """The node's identity says that it had a Raft log, but the log is missing."""
 
     code = "log_lost"
     definite = True
 
 
 def node_name(data_dir: Path) -> str:
-    """The id of this data directory for all time; made at the first call, durable before it is returned."""
+    """Return the permanent node ID of the data directory. The first call creates it and stores it durably."""
     log_directory = data_dir / "raft"
     if (log_directory / "node_id").exists():
         return name_of(log_directory, None)
@@ -80,7 +80,7 @@ def node_name(data_dir: Path) -> str:
 
 
 def with_stored_site(settings: NodeSettings) -> NodeSettings:
-    """With the region that the data directory remembers. Blocks; raises SiteRefused, SiteDamaged."""
+    """Return the settings with the stored region. Blocks, and raises `SiteRefused` or `SiteDamaged`."""
     site = resolve_site(settings.data_dir, settings.cluster.site)
     if site == settings.cluster.site:
         return settings
@@ -88,8 +88,10 @@ def with_stored_site(settings: NodeSettings) -> NodeSettings:
 
 
 async def remember_first_region(settings: NodeSettings, welcome: asyncio.Event) -> None:
-    """Of a member that had none: only once the cluster has taken it, so that one which is refused can be corrected.
-    Never returns."""
+    """Store the region of a member that had none, and then wait forever.
+
+    The region is stored only after the cluster accepts it, so that a refused one can be corrected.
+    """
     directory = settings.data_dir
     if await asyncio.to_thread(load_site, directory) == NO_SITE:
         await welcome.wait()
@@ -104,10 +106,10 @@ async def remember_first_region(settings: NodeSettings, welcome: asyncio.Event) 
 
 
 async def establish_identity(settings: NodeSettings, *, address: str) -> NodeIdentity:
-    """The identity of this node. Its first start founds a cluster, or joins one through `settings.cluster.join`.
+    """Return this node's identity. On the first start, found a cluster or join `settings.cluster.join`.
 
-    `address`: where others reach its cluster port. Raises IdentityDamaged, LogLost, JoinRefused, TokenInvalid,
-    CannotJoin.
+    `address` is where peers reach the cluster port. Raises `IdentityDamaged`, `LogLost`, `JoinRefused`, `TokenInvalid`
+    or `CannotJoin`.
     """
     directory, cluster = settings.data_dir, settings.cluster
     known = await asyncio.to_thread(load_identity, directory)
@@ -159,7 +161,7 @@ async def establish_identity(settings: NodeSettings, *, address: str) -> NodeIde
             "a join token is needed for the first start with --join; `thaiyyal-node token create` on a member "
             "prints one"
         )
-    await asyncio.to_thread(save_site, directory, cluster.site)  # it counts once the identity is there
+    await asyncio.to_thread(save_site, directory, cluster.site)  # takes effect once the identity exists
     protocol = WITNESS_PROTOCOL if cluster.site.is_witness else PROTOCOL
     joined = await join_cluster(
         directory,
@@ -185,8 +187,10 @@ async def establish_identity(settings: NodeSettings, *, address: str) -> NodeIde
 
 
 def _warn_if_foreign_token(known: NodeIdentity, cluster: ClusterSettings) -> None:
-    """Who wanted a node of one cluster to join another one hears that it did not. No error: a token that stays in the
-    settings is older than the CA once that was replaced."""
+    """Warn that the node stays in its cluster if the join token is for another one.
+
+    This is not an error, because a token that is left in the settings also stops matching when the CA is replaced.
+    """
     if not cluster.join or cluster.token is None or known.is_external:
         return
     if parse(cluster.token).ca_fingerprint not in map(fingerprint, (known.ca_cert, *known.also_trusted)):
@@ -198,8 +202,11 @@ def _warn_if_foreign_token(known: NodeIdentity, cluster: ClusterSettings) -> Non
 
 
 def renew_if_expired(data_dir: Path, identity: NodeIdentity, days: float, *, now: datetime) -> NodeIdentity:
-    """The identity with a certificate that has not ended. Links renew it in time; this is for a cluster that was off
-    for longer: its voters hold the CA's key, and sign for themselves. Raises CertificateEnded elsewhere."""
+    """Return the identity with an unexpired certificate.
+
+    Running nodes renew their certificates in time. This handles a cluster that was offline for longer. Voters have the
+    CA key and sign a new certificate themselves. Other nodes raise `NodeCertificateExpired`.
+    """
     ended_at = identity.expires_at()
     if now < ended_at:
         return identity
@@ -224,20 +231,25 @@ def renew_if_expired(data_dir: Path, identity: NodeIdentity, days: float, *, now
 
 
 def is_founding(data_dir: Path) -> bool:
-    """Has this node founded a cluster whose log it has not begun yet? Only then may it begin one alone: a node that
-    lost its log must not, as the others may have it."""
+    """Return whether this node has founded a cluster but not yet started its log.
+
+    Only then may it start a log alone. A node that lost its log must not, because other nodes may still have it.
+    """
     return (data_dir / FOUNDING).exists()
 
 
 def record_log_started(data_dir: Path) -> None:
-    """From now on this node does not start without its log."""
+    """Record that the log exists, so that the node never starts without it again."""
     if not (data_dir / HAS_LOG).exists():
         _write_durably(data_dir / HAS_LOG)
     (data_dir / FOUNDING).unlink(missing_ok=True)
 
 
 def _check_log(data_dir: Path, node_id: str) -> None:
-    """Raises LogLost. A voter with an empty log would vote for a leader that lacks what it has acknowledged."""
+    """Raise `LogLost` if the node had a log that is now missing.
+
+    A voter with an empty log could elect a leader that lacks entries that the voter has acknowledged.
+    """
     patterns = (("journal", "*.seg"), ("snapshots", "*.snap"))
     if not (data_dir / HAS_LOG).exists() or any(
         next((data_dir / "raft" / folder).glob(names), None) is not None for folder, names in patterns
@@ -260,7 +272,7 @@ def _write_durably(path: Path) -> None:
 
 
 def check_ports(settings: NodeSettings) -> None:
-    """Raises CannotListen: before anything is founded, and before a join token is used up."""
+    """Raise `CannotListen` if a port is unavailable. Call before founding a cluster or using a join token."""
     api, cluster = settings.api, settings.cluster
     if api.port and api.port == cluster.port:
         raise ListenSettingsInvalid(
@@ -286,7 +298,7 @@ def check_ports(settings: NodeSettings) -> None:
 
 
 def check_free(host: str, port: int, kinds: Sequence[socket.SocketKind] = _CLUSTER_KINDS) -> None:
-    """Raises OSError when a port is taken for one of `kinds`; 0 is free."""
+    """Raise `OSError` if the port is in use for any of the socket `kinds`. Port 0 is always free."""
     for kind in kinds:
         if is_dual_stack_wildcard(host):
             close_all(bind_dual_stack(kind, port))
@@ -295,12 +307,12 @@ def check_free(host: str, port: int, kinds: Sequence[socket.SocketKind] = _CLUST
         family, *_, address = min(found, key=_ipv4_first)
         with socket.socket(family, kind) as probe:
             if kind == socket.SOCK_STREAM:
-                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as the server that follows
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as the server will
             probe.bind(address)
 
 
 def free_port(host: str) -> int:
-    """A port that is free for TCP and UDP now. Others may take it before it is used: for tests and `dev` only."""
+    """Return a port that is free for TCP and UDP. It may be taken before use, so use it only for tests and `dev`."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     if is_dual_stack_wildcard(host):
         return _port_free_everywhere()
@@ -334,7 +346,7 @@ def _port_free_everywhere() -> int:
 
 
 async def numeric_address(name: str) -> str:
-    """The first address of a name, as others can dial it. Raises CannotJoin."""
+    """Resolve a name to the IP address to advertise, preferring IPv4. Raises `CannotJoin`."""
     try:
         found = await asyncio.get_running_loop().getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except OSError as error:
@@ -345,5 +357,5 @@ async def numeric_address(name: str) -> str:
 
 
 def _ipv4_first(found: tuple[Any, ...]) -> bool:
-    """Of what `getaddrinfo` finds: of a name with both the IPv4 address counts."""
+    """Return a sort key that puts the IPv4 results of `getaddrinfo` first."""
     return bool(found[0] != socket.AF_INET)

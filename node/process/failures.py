@@ -1,4 +1,4 @@
-"""What ends a node, as one line for people, and whether starting it again can help."""
+"""Turns fatal errors of a node into short messages, and decides whether a restart can help."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ from raft.errors import SettingsInvalid as RaftSettingsInvalid
 
 
 class FailureRemedy(Enum):
-    """What has to happen before the node can run."""
+    """The action that is needed before the node can run."""
 
-    RESTART = "restart"  # perhaps nothing: a port is taken, no member answers, a part has failed
-    SETTINGS = "settings"  # other options, or other files that they name
-    DATA = "data"  # somebody looks at the data directory: it is damaged, or not for this version
+    RESTART = "restart"  # possibly transient: a port is in use, no member responds, or a component failed
+    SETTINGS = "settings"  # Options, or the files that they name, must change.
+    DATA = "data"  # The data directory is damaged, or is for another version.
 
 
 class PeerFailed(Exception):
-    """The node cannot start, or a part of it ended. The text is for people: a line, and one for each command."""
+    """The node cannot start, or a component failed. The message is one line, plus one per suggested command."""
 
     def __init__(self, message: str, remedy: FailureRemedy = FailureRemedy.RESTART) -> None:
         super().__init__(message)
@@ -72,12 +72,11 @@ _NOT_ALLOWED: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR, er
 
 
 def remedy_for(error: BaseException | None) -> FailureRemedy:
-    """Of an error that ended a start or a part; what is not known may be over at the next start."""
+    """Return the remedy for a fatal error. Unknown errors are assumed to be transient."""
     if isinstance(error, _SETTINGS) or (isinstance(error, JoinRefused) and not error.again):
         return FailureRemedy.SETTINGS
-    if isinstance(error, _DATA) and not isinstance(
-        error, sqlite3.OperationalError
-    ):  # that one: locked, disk full
+    # `OperationalError` is transient: a lock or a full disk.
+    if isinstance(error, _DATA) and not isinstance(error, sqlite3.OperationalError):
         return FailureRemedy.DATA
     if isinstance(error, OSError) and error.errno in _NOT_ALLOWED:
         return FailureRemedy.SETTINGS
@@ -85,7 +84,7 @@ def remedy_for(error: BaseException | None) -> FailureRemedy:
 
 
 def explain_start_failure(error: BaseException, settings: NodeSettings) -> PeerFailed | None:
-    """What an operator can mend; None for what is a fault of ours and keeps its traceback."""
+    """Return a `PeerFailed` for an error that an operator can fix, or None for a bug that needs its traceback."""
     if isinstance(error, PeerFailed):
         return error
     text = _text_of(error, settings)
@@ -106,7 +105,7 @@ def _text_of(error: BaseException, settings: NodeSettings) -> str | None:
     if isinstance(error, sqlite3.Error):
         return f"a store in {settings.data_dir} cannot be opened: {error}"
     if isinstance(error, OSError):
-        if error.errno == errno.EADDRINUSE:  # another process was faster than this one after `check_ports`
+        if error.errno == errno.EADDRINUSE:  # Another process took the port after `check_ports`.
             return "a port that was free a moment ago is in use by another process; start the node again"
         where = error.filename or settings.data_dir
         return f"the data directory cannot be used: {where}: {error.strerror or error}"

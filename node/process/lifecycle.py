@@ -1,6 +1,6 @@
-"""What a node has opened, to be closed in reverse order, and what of it works in the background.
+"""Tracks a node's open resources and background tasks, and closes them in reverse order.
 
-A background part that ends by itself ends the node, by its name.
+If a background task ends unexpectedly, the node stops with an error that names the task.
 """
 
 from __future__ import annotations
@@ -19,33 +19,33 @@ log = logging.getLogger(__name__)
 
 
 class NodeLifecycle(AsyncExitStack):
-    """All of one node; made inside a running loop. `aclose` ends them, the last one first."""
+    """Owns the resources and background tasks of one node. Must be created in a running event loop."""
 
     def __init__(self) -> None:
         super().__init__()
         self._running: dict[asyncio.Future[Any], str] = {}
         self._faulted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.left = asyncio.Event()
-        """Set when the node has left its cluster: that ends it too, and is no failure."""
+        """Set when the node has left its cluster, which stops the node without an error."""
 
     def run(self, name: str, work: Coroutine[Any, Any, Any]) -> None:
-        """From now on, until it is its turn to be closed."""
+        """Run `work` as a named background task until `aclose` reaches it."""
         task = asyncio.create_task(work, name=name)
         self._running[task] = name
         self.push_async_callback(_cancel_and_wait, task)
 
     def fail(self, error: BaseException) -> None:
-        """A fault that is none of a part ends the node as well. Only the first counts."""
+        """Stop the node because of an error outside the background tasks. Only the first error counts."""
         if not self._faulted.done():
             self._faulted.set_exception(error)
 
     @property
     def has_ended(self) -> bool:
-        """One of them, so `wait_failed` has something to say."""
+        """Whether any background task has ended, in which case `wait_failed` does not block."""
         return any(task.done() for task in self._running)
 
     async def wait_failed(self) -> None:
-        """Raises PeerFailed when a part of the node has ended by itself. Returns when the node has left the cluster."""
+        """Wait until the node has left the cluster. Raises `PeerFailed` if a background task ends first."""
         left = asyncio.create_task(self.left.wait(), name="left")
         names: dict[asyncio.Future[Any], str] = {**self._running, self._faulted: "event loop"}
         try:
@@ -56,7 +56,7 @@ class NodeLifecycle(AsyncExitStack):
             if task is left:
                 continue
             error = task.exception() if not task.cancelled() else None
-            if isinstance(error, PeerFailed):  # nothing is wrong with the part: it has found out something
+            if isinstance(error, PeerFailed):  # The task did not crash. It detected a fatal condition.
                 raise error
             log.error(
                 "a part of the node has ended",
@@ -71,13 +71,14 @@ class NodeLifecycle(AsyncExitStack):
             ) from error
 
     def on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """An exception in a callback is a fault in a core: its state is not to be trusted, so the node ends.
+        """Handle an exception that reached the event loop.
 
-        What concerns one connection (a protocol) or a task that nobody waits for is logged, and the node goes on.
+        An exception in a callback stops the node, because the state of a core component can no longer be trusted.
+        Errors of a single connection or of an unawaited task are only logged.
         """
         error = context.get("exception")
         if "protocol" in context and "the handler is closed" in str(error):
-            # uvloop, when TLS has an answer for a connection that was closed a moment before: nobody misses it
+            # This is harmless: uvloop tried to write TLS data to a connection that had just been closed.
             log.info("a connection had been closed already", extra={"event": "node.connection_closed"})
             return
         log.error(

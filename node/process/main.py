@@ -1,4 +1,4 @@
-"""A process around a peer: signals in, an error or a clean end out."""
+"""Runs a `Peer` as a process: handles signals, and ends either cleanly or with an error."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from thaiyyal.host.limits import keep_memory_private
 
 OPEN_FILES_MAX: Final = 65_536
 TEAR_DOWN_S: Final = 10.0
-"""What a service manager grants above `stop_timeout_s`: for closing the log and the stores."""
+"""The time to request from the service manager beyond `stop_timeout_s`, for closing the log and stores."""
 
 
 def run_peer(settings: NodeSettings, *, on_reload: Callable[[], None] = lambda: None) -> None:
-    """Run a node until SIGINT or SIGTERM; blocks. Raises PeerFailed. A second signal ends the process at once.
+    """Run a node until SIGINT or SIGTERM. Blocks, and raises `PeerFailed`. A second signal exits immediately.
 
-    SIGHUP reads the certificates of the API again and calls `on_reload`. When it says instead that the terminal is gone
-    on which the node was started, the node stops.
+    SIGHUP reloads the API's certificates and calls `on_reload`. If it was sent because the node's terminal closed, the
+    node stops instead.
     """
     _raise_open_file_limit()
     if settings.master_keys is not None:
@@ -38,8 +38,11 @@ def run_peer(settings: NodeSettings, *, on_reload: Callable[[], None] = lambda: 
 
 
 def _raise_open_file_limit() -> None:
-    """As many as the system lets us have. The usual 1,024 are for programs with `select`: here they would be used up
-    by a few hundred idle connections. Runners have a limit of their own."""
+    """Raise the open file limit as far as the system allows, up to `OPEN_FILES_MAX`.
+
+    The usual 1,024 is meant for programs that use `select`, and a few hundred idle connections would exhaust it.
+    Runners have their own limit.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = OPEN_FILES_MAX if hard == resource.RLIM_INFINITY else min(hard, OPEN_FILES_MAX)
     if soft != resource.RLIM_INFINITY and soft < wanted:
@@ -83,12 +86,12 @@ async def _run(settings: NodeSettings, manager: ServiceManager, on_reload: Calla
 
 
 def _has_terminal() -> bool:
-    """False also for one that has been closed."""
+    """Return whether any standard stream is a terminal that is still open."""
     return any(os.isatty(descriptor) for descriptor in range(3))
 
 
 async def _wait_for_shutdown(peer: Peer, signalled: asyncio.Event) -> None:
-    """By a signal, by leaving the cluster, or by a failure: raises PeerFailed."""
+    """Wait for a signal, or for the node to leave the cluster. Raises `PeerFailed` if a component fails."""
     ends = asyncio.create_task(signalled.wait(), name="signal")
     fails = asyncio.create_task(peer.wait_failed(), name="parts")
     try:
@@ -103,7 +106,7 @@ async def _wait_for_shutdown(peer: Peer, signalled: asyncio.Event) -> None:
 
 @contextlib.asynccontextmanager
 async def _started(peer: Peer, signalled: asyncio.Event) -> AsyncIterator[bool]:
-    """Starts the peer and stops it at the end; False when the signal came before it had started."""
+    """Start the peer, and stop it on exit. Yield False if a signal arrived during startup."""
     starting = asyncio.create_task(peer.start(), name="start")
     ends = asyncio.create_task(signalled.wait(), name="signal")
     try:
@@ -118,7 +121,7 @@ async def _started(peer: Peer, signalled: asyncio.Event) -> AsyncIterator[bool]:
         return
     starting.result()
     try:
-        if sys.stderr.isatty():  # never into a log
+        if sys.stderr.isatty():  # The token must never reach a log.
             token = await peer.first_token()
             if token is not None:
                 sys.stderr.write(

@@ -1,4 +1,4 @@
-"""Memory that a load has left free goes back to the system when the load is over."""
+"""Returns freed memory to the operating system after a period of load."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from node.beat import until_beat
 
 CHECK_INTERVAL_S: Final = 5.0
 WORK_S_MIN: Final = 2.0
-"""Of processor time since the last giving back: less has left little."""
+"""The minimum CPU time between trims. Less work leaves little to free."""
 QUIET_SHARE: Final = 0.05
-"""Of a core. A busier node would soon ask for the same pages again."""
+"""The CPU use, as a fraction of a core, below which to trim. A busier node would soon need the pages again."""
 
 
 def trim_heap() -> None:
-    """glibc keeps what is freed in the middle of its heap until it is told; other libraries of C have no such call."""
+    """Make glibc release the free pages inside its heap. Does nothing with other C libraries."""
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
         trim(0)
@@ -27,7 +27,7 @@ def trim_heap() -> None:
 async def trim_heap_when_idle(
     used_s: Callable[[], float] = time.process_time, trim: Callable[[], None] = trim_heap
 ) -> None:
-    """Until cancelled."""
+    """Trim the heap whenever the node becomes idle after some work. Runs until cancelled."""
     trimmed_at = checked_at = used_s()
     while True:
         await until_beat(CHECK_INTERVAL_S)

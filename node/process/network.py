@@ -1,4 +1,4 @@
-"""What one node has of the others: its identity among them, links and calls, gossip, and who leads."""
+"""The networking components of a node: its identity, peer connections, calls, gossip and leader tracking."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ VERSION: Final = version("thaiyyal-node")
 
 
 class LocalNodeInfo(NamedTuple):
-    """Who a node is, and where it listens for the others."""
+    """A node's identity, and the address on which it listens for peers."""
 
     identity: NodeIdentity
     bind: Address
     advertised: str  # the numeric address that others dial
-    address: str  # host:port, as people know it
+    address: str  # host:port, as shown to users
 
 
 class NodeNetwork:
-    """Nothing is dialled or heard before gossip runs."""
+    """Creates the networking components. No connection is opened or accepted before gossip starts."""
 
     def __init__(self, settings: NodeSettings, local_node: LocalNodeInfo, lifecycle: NodeLifecycle) -> None:
         identity, cluster = local_node.identity, settings.cluster
@@ -104,12 +104,12 @@ class NodeNetwork:
         self.neighbours.add_listener(self._neighbour_changed)
 
     def advertise_api(self, address: str) -> None:
-        """To everybody, once gossip runs: where the API of this node is. A region that is cut off names it."""
-        with contextlib.suppress(MetaTooLarge):  # beside so many labels; replicas know it all the same
+        """Publish this node's API address through gossip, so that a partitioned region can refer clients to it."""
+        with contextlib.suppress(MetaTooLarge):  # The labels leave no space. Replicas still know the address.
             self.neighbours.set_meta(replace(self._meta, api_address=address))
 
     def addresses(self) -> list[tuple[str, str]]:
-        """For a node that joins: whom it may call."""
+        """Return the (ID, address) of the live peers, for a joining node."""
         return [(neighbour.id, neighbour.address) for neighbour in self.neighbours.live()]
 
     def _neighbour_changed(self, neighbour: DiscoveredPeer) -> None:
@@ -117,7 +117,7 @@ class NodeNetwork:
             self.mesh.use_cross_region_settings(neighbour.id)
 
     def _leader_changed(self, leader_id: str | None, term: int) -> None:
-        """A node that does not vote keeps a link to whoever leads, for its clients' requests."""
+        """Connect to the leader for client requests. A worker also drops its connection to the previous one."""
         if leader_id is None or leader_id == self.node_id:
             return
         if "worker" in self._meta.roles:

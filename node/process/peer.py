@@ -1,22 +1,22 @@
-"""One node, put together: what starts in which order, what stops in which order, and what ends the node.
+"""Starts and stops the components of one node in the right order.
 
-Start                                              Stop (graceful)
- 1. the data directory is locked                    1. the API takes no new connections; streams end
- 2. the user's step types are loaded                2. triggers end; leadership goes to another voter
- 3. the node knows who it is: founds, or joins      3. no more tasks are taken; others end in time, or go elsewhere
- 4. the stores are opened (live state)              4. requests under way get their answers
- 5. the API listens: alive, not ready (503)         5. runners end; what they had is reported
- 6. gossip and the links: the others are found      6. the stores are flushed: a restart has nothing to replay
- 7. the log is opened and its tail applied          7. the others are told by gossip that this node goes
- 8. the runners start; tasks flow                   8. the log, the links and the stores are closed
- 9. a leader is known: the node is ready            9. the lock is given back
+    Start                                            Graceful stop
+    1. Lock the data directory.                      1. Stop accepting API connections; end streams.
+    2. Load the user's step types.                   2. Stop triggers; transfer leadership.
+    3. Load the identity, or found or join.          3. Take no more tasks; the rest finish or move.
+    4. Open the stores (live state).                 4. Finish the running requests.
+    5. Start the API: alive, not ready (503).        5. Stop the runners and report their tasks.
+    6. Start gossip and connect to peers.            6. Flush the stores, so a restart replays nothing.
+    7. Open the log and apply its tail.              7. Announce the departure through gossip.
+    8. Start the runners and accept tasks.           8. Close the log, peer connections and stores.
+    9. Become ready once a leader is known.          9. Release the lock.
 
-A worker has neither stores (4) nor log (7), a witness no runners (8). kill -9 at any point loses nothing that was
-acknowledged; the order only makes the next start quick and clients happy. A background part that ends by itself ends
-the node, with an error that names it (`PeerFailed`).
+A worker has no stores (4) and no log (7), and a witness has no runners (8). `kill -9` at any point loses nothing that
+was acknowledged. The order only speeds up the next start and avoids errors for clients. If a background task ends
+unexpectedly, the node stops with a `PeerFailed` that names it.
 
-`_start` is the left column, `_drain` the right one up to 7. The rest is closed in the reverse order of its opening,
-which is all that a start that failed needs (`Parts`).
+`_start` implements the left column, and `_drain` the right column up to 7. `NodeLifecycle` closes the rest in reverse
+order, which is also all the cleanup that a failed start needs.
 """
 
 from __future__ import annotations
@@ -65,14 +65,14 @@ from raft.files import DirectoryLock
 log = logging.getLogger(__name__)
 
 READY_WAIT_S: Final = 5.0
-"""`start` waits so long for a leader; a cluster without one is waited for in the background."""
+"""The time that `start` waits for a leader. After that, the wait continues in the background."""
 STEP_DOWN_S: Final = 3.0
-"""At a stop: for leadership to go to another voter."""
+"""The time limit for transferring leadership at shutdown."""
 REPORTS_S: Final = 3.0
-"""At a stop: until the leader has taken the last reports of this node's runners."""
+"""The time limit at shutdown for the leader to acknowledge this node's last outcomes."""
 GOSSIP_LEAVE_S: Final = 1.0
 ABORT_S: Final = 0.2
-"""For requests under way when the node ends without a graceful stop."""
+"""The time that running requests get when the node exits without a graceful stop."""
 FIRST_TOKEN_S: Final = 3600.0
 """Lifetime of the first admin token. It is short, because the token remains in the terminal's scrollback."""
 
@@ -85,7 +85,7 @@ class _RunningNode(NamedTuple):
 
 
 class Peer:
-    """One node in this process. `start`, then `wait_failed` beside a wait for the signal, then `stop`."""
+    """One node in this process. Call `start`, then wait for a signal or `wait_failed`, then call `stop`."""
 
     def __init__(self, settings: NodeSettings) -> None:
         self._settings = settings
@@ -97,7 +97,7 @@ class Peer:
         self.cluster_address = ""
 
     async def start(self) -> None:
-        """Everything up, in the order of the module's docstring. Raises PeerFailed, with everything down again."""
+        """Start all components. On failure, close them again and raise `PeerFailed`."""
         try:
             await self._start()
         except BaseException as error:
@@ -171,7 +171,7 @@ class Peer:
         await asyncio.sleep(0)
 
     async def _establish(self) -> LocalNodeInfo:
-        """Who this node is, and where."""
+        """Determine this node's identity and cluster address."""
         settings, cluster = self._settings, self._settings.cluster
         await asyncio.to_thread(check_ports, settings)  # before anything is founded, or a token is spent
         _log_data_dir(settings)
@@ -230,7 +230,7 @@ class Peer:
     # ---- while it runs ----------------------------------------------------------------------------------------
 
     def not_ready_reason(self) -> str:
-        """Why starts are not accepted now; "" when they are."""
+        """Return why the node cannot start executions now, or "" if it can."""
         return self._reason if self._running is None else why_not_ready(self._running.node)
 
     async def _wait_ready(self) -> None:
@@ -241,7 +241,7 @@ class Peer:
             await asyncio.sleep(pause_s)
 
     async def _announce_ready(self, node: NodeAssembly) -> None:
-        """Say once that the node is ready; it is a part of the node that never ends."""
+        """Log once that the node is ready. Then wait forever, because background tasks must not return."""
         await self._wait_ready()
         stats = node.voter.coordinator.stats() if node.voter is not None else {}
         log.info(
@@ -262,7 +262,7 @@ class Peer:
         await asyncio.Event().wait()
 
     async def first_token(self) -> str | None:
-        """An admin token for all tenants, by the node that has just founded its cluster; None for others."""
+        """Create an admin token for all tenants if this node has just founded its cluster, or return None."""
         if self._running is None or self._settings.access.open:
             return None
         voter, tokens = self._running.node.voter, self._running.node.tokens
@@ -274,18 +274,18 @@ class Peer:
         return None
 
     async def wait_failed(self) -> None:
-        """Raises PeerFailed when a part of the node has ended by itself. Returns when the node has left the cluster."""
+        """Wait until the node has left the cluster. Raises `PeerFailed` if a background task ends first."""
         await self._lifecycle.wait_failed()
 
     def reload_certificates(self) -> None:
-        """Take what is in the files of the API's certificate now. Those between nodes are followed by themselves."""
+        """Reload the API's certificate files. Certificates between nodes are reloaded automatically."""
         if self._running is not None and self._running.node.api_endpoint.tls is not None:
             self._running.node.api_endpoint.tls.reload()
 
     # ---- stop -------------------------------------------------------------------------------------------------
 
     async def stop(self) -> None:
-        """Everything down, in the order of the module's docstring, within `stop_timeout_s`."""
+        """Drain the node for at most `stop_timeout_s`, and then close all components."""
         self._reason = "the node is stopping"
         log.info("the node stops", extra={"event": "node.stopping"})
         running, self._running = self._running, None
@@ -303,7 +303,7 @@ class Peer:
         log.info("the node has stopped", extra={"event": "node.stopped"})
 
     async def _drain(self, running: _RunningNode) -> None:
-        """Nobody is kept waiting, and nothing is left to be done again."""
+        """Finish or hand over all work, so that no client is left waiting and nothing has to be redone."""
         node, runners = running.node, running.node.runners
         await running.api.stop_listening()
         for service in node.background.values():
@@ -325,7 +325,7 @@ class Peer:
 
 
 def _log_data_dir(settings: NodeSettings) -> None:
-    """Who starts a node in another directory than last time sees that it is not the one that he means."""
+    """Log whether the data directory is new, so that an operator notices a start in the wrong one."""
     directory, join = settings.data_dir, settings.cluster.join
     if any((directory / name).exists() for name in ("security", "raft")):
         what = "this node goes on with its data"
@@ -344,9 +344,9 @@ def _log_data_dir(settings: NodeSettings) -> None:
 
 
 def _tune_gc() -> None:
-    """What is in memory after the start stays: keep the collector from walking it, and from running too often.
+    """Exclude the long-lived startup objects from garbage collection, and collect less often.
 
-    A node makes many small objects that die by reference count; full collections of a big heap would be pauses.
+    Reference counting frees most of a node's many small objects. Full collections of a large heap would cause pauses.
     """
     gc.collect()
     gc.freeze()

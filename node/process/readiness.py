@@ -1,4 +1,4 @@
-"""Whether a node accepts starts, and what it says while it does not."""
+"""Determines whether a node is ready to start executions, and logs advice while it is not."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from node.process.failures import FailureRemedy, PeerFailed
 log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_S: Final = 0.5
-"""Between two looks at whether the node is ready, for those whom it tells why not."""
+"""The interval between checks while the node is not ready."""
 
 
 async def monitor_readiness(node: NodeAssembly, not_ready: Callable[[], str]) -> None:
-    """Say what a node waits for that is not ready, and end one that waits in vain. Never returns."""
+    """Log what a node that is not ready waits for. Runs forever, or raises `PeerFailed` if waiting cannot help."""
     loop, watch = asyncio.get_running_loop(), node.links.watch
     since, last_topic, leader = loop.time(), "", watch.leader_id
     while True:
         reason = not_ready()
-        if leader != watch.leader_id:  # what it waits for is another thing from here on
+        if leader != watch.leader_id:  # A new leader restarts the wait.
             since, leader = loop.time(), watch.leader_id
-        if not reason or node.links.silence.reason:  # in a drill nobody is to mend anything
+        if not reason or node.links.silence.reason:  # Nothing needs fixing during a drill.
             since, last_topic = loop.time(), ""
         elif loop.time() - since >= ADVICE_S:
             advice = advise(_not_ready_state(node, reason))
@@ -49,7 +49,7 @@ async def monitor_readiness(node: NodeAssembly, not_ready: Callable[[], str]) ->
 
 
 def why_not_ready(node: NodeAssembly) -> str:
-    """What keeps a node that has started from accepting starts; "" for nothing."""
+    """Return why a running node cannot start executions, or "" if it can."""
     network = node.links
     if network.silence.reason:
         return f"this node {network.silence.reason}"

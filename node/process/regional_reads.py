@@ -1,4 +1,4 @@
-"""What a node needs to work at the nearest node (node/cluster/near/), made for its other parts."""
+"""Creates the components for region-local reads (node/cluster/local_reads/), and connects them to the node."""
 
 from __future__ import annotations
 
@@ -61,11 +61,11 @@ class RegionalReadComponents:
         )
 
     def attach_agent(self, agent: WorkerAgent, *, speaks_tls: bool) -> None:
-        """The answers to its heartbeats show that there is a leader."""
+        """Use the agent's acknowledged heartbeats as evidence that there is a leader."""
         self._vicinity.unconfirmed_s = lambda: clocks.elapsed() - agent.confirmed_at
         self._vicinity.scheme = "https" if speaks_tls else "http"
 
     async def run(self) -> None:
-        """A part of a node with a region; it never ends."""
+        """Run the background task of a node that has a region. Never returns."""
         await self._reads.discover_regions()
         await asyncio.Event().wait()

@@ -1,8 +1,8 @@
-"""What systemd is told of a node by the protocol of sd_notify(3): datagrams to the socket that NOTIFY_SOCKET names.
+"""Reports a node's state to systemd, with sd_notify(3) datagrams to the socket in NOTIFY_SOCKET.
 
-Started with `Type=notify`, `systemctl start` returns when the node is up and `systemctl status` says what it waits for.
-A start that replays a long log, and a stop that lets tasks end, ask for the time they take; with `WatchdogSec=` a node
-whose event loop stands still is killed and started anew. Without the socket nothing here does anything.
+With `Type=notify`, `systemctl start` returns when the node is up, and `systemctl status` shows what it is waiting for.
+The node extends the timeouts while it replays a long log or drains its tasks. With `WatchdogSec=`, a node whose event
+loop is blocked is killed and restarted. Without the socket, this module does nothing.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from collections.abc import Callable, MutableMapping
 from typing import Final
 
 NOTIFY_INTERVAL_S: Final = 5.0
-"""Between two words to the manager: how old the status is that `systemctl status` shows."""
+"""The interval between notifications, and thus the maximum age of the text in `systemctl status`."""
 START_EXTENDED_S: Final = 60.0
-"""A start may go on for so long after each pulse, whatever the unit's TimeoutStartSec."""
+"""The time by which each notification extends the startup, regardless of TimeoutStartSec."""
 
 
 class ServiceManager:
-    """The manager that has started this process, or nobody."""
+    """Notifies the service manager that started this process, if there is one."""
 
     def __init__(self, environment: MutableMapping[str, str]) -> None:
-        """Takes its variables out of the environment: they are not for child processes."""
+        """Read the manager's environment variables, and remove them so that children do not inherit them."""
         self._address = environment.pop("NOTIFY_SOCKET", "")
         watchdog_us = environment.pop("WATCHDOG_USEC", "")
         watched_pid = environment.pop("WATCHDOG_PID", "") or str(os.getpid())
@@ -36,21 +36,21 @@ class ServiceManager:
         self._phase = "starting"
 
     def ready(self, waits_for: str = "") -> None:
-        """The node is up; what it waits for all the same, a leader for example, is in the status."""
+        """Report that the node is up. `waits_for`, such as a missing leader, becomes the status text."""
         self._phase = "ready"
         self._notify("READY=1", f"STATUS={waits_for or 'ready'}")
 
     def reloading(self) -> None:
-        """`ready` has to follow."""
+        """Report the start of a reload. Call `ready` when it is done."""
         self._notify("RELOADING=1", f"MONOTONIC_USEC={time.monotonic_ns() // 1000}")
 
     def stopping(self, timeout_s: float) -> None:
-        """The stop takes up to `timeout_s`."""
+        """Report the start of a shutdown that takes up to `timeout_s`."""
         self._phase = "stopping"
         self._notify("STOPPING=1", "STATUS=stopping", f"EXTEND_TIMEOUT_USEC={int(timeout_s * 1e6)}")
 
     async def keep_informed(self, status: Callable[[], str]) -> None:
-        """Pulses until cancelled, from this event loop: they show that it turns."""
+        """Send periodic notifications until cancelled. They prove that this event loop is running."""
         while self._address:
             fields = ["WATCHDOG=1"] if self._has_watchdog else []
             if self._phase == "starting":

@@ -1,14 +1,13 @@
-"""All settings of one node. Every part keeps its own knobs beside its code; this file puts them together.
+"""Combines all settings of one node. Each component defines its own settings next to its code.
 
-NodeSettings
-  data_dir, slots and the times of start and stop   here
-  cluster      here                          ClusterSettings: who this node is to the others
-  api          node/api/server.py           ApiSettings
-  access       node/api/access_settings.py  AccessSettings
-  names        node/cluster/name_settings.py  NameSettings
-  worker       node/worker/settings.py      WorkerSettings
-  coordinator  node/coordinator/settings.py Settings
-  raft         raft/settings.py             Settings
+`NodeSettings` has the data directory, the slots, the shutdown times, and groups such as these:
+- `cluster`: `ClusterSettings`, in this file
+- `api`: node/api/server.py
+- `access`: node/api/auth/settings.py
+- `names`: node/cluster/workload_identity_settings.py
+- `worker`: node/worker/settings.py
+- `coordinator`: node/coordinator/settings.py
+- `raft`: raft/settings.py
 """
 
 from __future__ import annotations
@@ -39,12 +38,12 @@ from node.worker.supervision.runner_user import RunnerUser
 from raft.settings import Settings as RaftSettings
 
 STOP_S: Final = 15.0
-"""Of a stop, beside the time that tasks get: for handing over leadership, last answers and reports."""
+"""The shutdown time beyond `drain_s`, for transferring leadership and sending the last responses and reports."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterSettings:
-    """Who this node is to the others, and how it finds them."""
+    """The node's address and role in the cluster, and how it finds its peers."""
 
     host: str = "127.0.0.1"
     """Address on which the node listens for other nodes. A wildcard such as `::` requires `advertise`."""
@@ -92,16 +91,16 @@ class ClusterSettings:
             raise ValueError("a witness has the role of a voter, and a region")
 
     def advertised_queues(self) -> list[str] | None:
-        """What the leader hears. None: every queue; a witness takes none."""
+        """Return the queues to report to the leader. None means all queues, and a witness has none."""
         return [] if self.site.is_witness else list(self.queues) or None
 
     def advertised_labels(self) -> dict[str, str]:
-        """What the others hear: the user's own, and where the node stands."""
+        """Return the labels to publish: the user's labels, and those for the node's site."""
         return {**self.labels, **self.site.labels()}
 
 
 def is_wildcard(host: str) -> bool:
-    """Does listening here mean every address of this machine?"""
+    """Return whether listening on `host` means listening on every address of this machine."""
     try:
         return ipaddress.ip_address(host).is_unspecified
     except ValueError:
@@ -110,7 +109,7 @@ def is_wildcard(host: str) -> bool:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeSettings:
-    """One node. Frozen: a change of settings is a restart."""
+    """The settings of one node. They are immutable, so changing them requires a restart."""
 
     data_dir: Path
     slots: int = field(default_factory=slots_auto)
@@ -187,10 +186,10 @@ class NodeSettings:
         audit_tsa: str = "",
         audit_disk: int = CoordinatorSettings().audit_disk_bytes,
     ) -> NodeSettings:
-        """The settings that the options of `start` stand for; all others keep their defaults.
+        """Build the settings from the options of `start`. All other settings keep their defaults.
 
-        `language` has limits of the language by name, `flow_limits` those of what is let in (docs/cli.md). Raises
-        ValueError for an unknown name or a value that does not fit.
+        `language` has the language's limits by name, and `flow_limits` the admission limits (docs/cli.md). Raises
+        `ValueError` for an unknown name or an invalid value.
         """
         limits = LanguageSettings.from_config(
             {

@@ -1,8 +1,8 @@
-"""Which settings of a node are not their defaults, in a form that may leave the node.
+"""Lists the settings of a node that differ from their defaults, in a form that is safe to share.
 
-Numbers and switches stand as they are. All else may hold a password, so it is a digest under a key that stays in the
-data directory: it shows that the setting has changed, and nothing can be guessed from it. Of a setting that names a
-file, the name counts, not what is in the file.
+Numbers and booleans appear as they are. Any other value may contain a password, so it is replaced by an HMAC whose key
+stays in the data directory. That shows when the setting changes, but reveals nothing about its value. For a setting
+that names a file, only the name counts, not the contents.
 """
 
 from __future__ import annotations
@@ -23,12 +23,14 @@ from node.process.settings import NodeSettings
 KEY_FILE: Final = "settings.key"
 _KEY_BYTES: Final = 32
 _IGNORED_SETTINGS: Final = frozenset({"data_dir", "command", "cluster.token"})
-"""The node itself, the same settings as they were typed, and what counts for the first start only."""
+"""Settings to skip: the node's own directory, the raw command line, and the token for the first start."""
 
 
 def non_default_settings(settings: NodeSettings) -> dict[str, str]:
-    """By name, as `access.open`: `=true`, `=64`, or `#` and a digest. The version is among them, as it has the
-    defaults. Blocks; raises OSError."""
+    """Return the changed settings by name, such as `access.open`. Blocks, and raises `OSError`.
+
+    A value is `=true`, `=64`, or `#` followed by a digest. The version is included, because it determines the defaults.
+    """
     key = _load_or_create_key(settings.data_dir)
     found = {"version": f"={version('thaiyyal-node')}"}
     for name, value in _differences(settings, NodeSettings.from_options(data_dir=settings.data_dir), ""):
@@ -59,7 +61,7 @@ def _fields_of(value: Any) -> dict[str, Any] | None:
 
 
 def _canonical(value: Any) -> object:
-    """With what `repr` would hide, and in an order that is the same at each start."""
+    """Return the value in a stable order, including the fields that `repr` would hide."""
     if (fields := _fields_of(value)) is not None:
         return type(value).__name__, _canonical(fields)
     if isinstance(value, Mapping | set | frozenset):
@@ -69,7 +71,7 @@ def _canonical(value: Any) -> object:
 
 
 def _load_or_create_key(data_dir: Path) -> bytes:
-    """Where it is lost, all digests change once."""
+    """Return the HMAC key, creating it if necessary. If the key is lost, all digests change once."""
     with open(os.open(data_dir / KEY_FILE, os.O_RDWR | os.O_CREAT, 0o600), "r+b") as file:
         key = file.read(_KEY_BYTES)
         if len(key) < _KEY_BYTES:

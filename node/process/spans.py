@@ -1,4 +1,4 @@
-"""The spans of work: an execution and its waits at the leader, attempts and steps at the worker."""
+"""Records trace spans: executions and queue waits on the leader, and attempts and steps on workers."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from node.telemetry.tracing import Tracer
 from node.worker.messages import AttemptLoss, SegmentKind
 
 WAIT_SPAN_S_MIN: Final = 0.01
-"""A shorter wait for a worker is seen as the gap that it is: a span of its own costs more than it tells."""
+"""The shortest queue wait that gets a span. A shorter one shows as a gap, and is not worth the cost."""
 
 
 def record_execution_span(tracer: Tracer, x: Execution) -> None:
-    """It has ended."""
+    """Record the span of an execution that has ended."""
     attributes = {
         "thaiyyal.execution_id": x.id,
         "thaiyyal.workflow_id": x.workflow_id,
@@ -35,7 +35,7 @@ def record_execution_span(tracer: Tracer, x: Execution) -> None:
 
 
 def record_wait_span(tracer: Tracer, ready: ReadyAttempt, queue: str, now: float) -> None:
-    """An attempt has waited for a worker, and is on its way to one."""
+    """Record the queue wait of an attempt that is being sent to a worker."""
     x, attempt = ready.execution, ready.attempt
     if now - attempt.since < WAIT_SPAN_S_MIN:
         return
@@ -55,7 +55,7 @@ def record_wait_span(tracer: Tracer, ready: ReadyAttempt, queue: str, now: float
 
 
 def attempt_span_id(task: Task, kind: SegmentKind) -> str:
-    """The span of an attempt; the one that begins the rounds of a loop is known by the loop."""
+    """Return an attempt's span ID. For the attempt that starts a loop, it is derived from the loop."""
     if kind.body is not None and task.resume is None:
         return loop_span(task.execution_id, task.path, kind.body)
     return task_span(task)
@@ -70,11 +70,13 @@ def record_task_spans(
     end: float,
     requests: Mapping[str, Mapping[str, str | int]],
 ) -> None:
-    """An attempt has ended here: the attempt, and each of its steps that ran. `requests`: what is told of the HTTP
-    requests that they made."""
+    """Record the spans of an ended attempt and of each step that ran.
+
+    `requests` has the span attributes of the steps' HTTP requests.
+    """
     links = []
     if try_number_of(task.attempt) > 1 and kind.body is None:
-        links.append(task_span(task, task.attempt - 1))  # a retry, or what went on after a wait
+        links.append(task_span(task, task.attempt - 1))  # a retry, or a continuation after a wait
     if kind.scope:
         links.append(loop_span(task.execution_id, task.path[:-1], kind.scope))
     span_id = attempt_span_id(task, kind)
@@ -110,7 +112,7 @@ def record_task_spans(
         why = error if step_id == failed else ""
         status = request.get("http.response.status_code")
         if why and type(status) is int and not 200 <= status < 300:
-            why = str(status)  # the conventions' `error.type`
+            why = str(status)  # `error.type` in the semantic conventions
         tracer.span(
             f"step {step_type}",
             task.trace,

@@ -1,4 +1,4 @@
-"""The command that started this node, without secrets: for advice that can be pasted, the same with other values."""
+"""Records the command that started this node, without secrets, to suggest variants that can be pasted."""
 
 from __future__ import annotations
 
@@ -7,20 +7,23 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-TOKEN_PLACEHOLDER: Final = "TOKEN"  # noqa: S105 - what stands for one
+TOKEN_PLACEHOLDER: Final = "TOKEN"  # noqa: S105 - a placeholder
 _REPLACED_OPTIONS: Final = {"--token": ("--token", "--token-file")}
 
 
 @dataclass(frozen=True, slots=True)
 class StartCommand:
-    """`options`: as they were written, each with its values; () for a flag, `TOKEN` for a token. Settings of the
-    environment and of a file count again without being written."""
+    """The `start` command as it was typed.
+
+    `options` has each option with its values: () for a flag, and `TOKEN_PLACEHOLDER` for a token. Settings from the
+    environment or a file are omitted, because they apply again anyway.
+    """
 
     program: str = "thaiyyal-node"
     options: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
     def with_options(self, **changes: str | None) -> str:
-        """With `data_dir`, `join`, `token` and others as they should be; None: without."""
+        """Return the command line with options such as `join` replaced. A value of None removes the option."""
         overrides = {f"--{name.replace('_', '-')}": value for name, value in changes.items()}
         removed = {option for name in overrides for option in _REPLACED_OPTIONS.get(name, (name,))}
         unchanged = [(name, values) for name, values in self.options if name not in removed]
@@ -28,7 +31,7 @@ class StartCommand:
         return shlex.join(_words(self.program, (*unchanged, *given)))
 
     def subcommand(self, *words: str) -> str:
-        """Another command of the same program."""
+        """Return the command line for another command of the same program."""
         return shlex.join((self.program, *words))
 
 

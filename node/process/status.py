@@ -1,4 +1,4 @@
-"""What a node tells about itself: `/v1/status`, `/v1/step-types`, `/metrics`."""
+"""Provides the data for `/v1/status`, `/v1/step-types` and `/metrics`."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ from thaiyyal.step_types import registered
 
 
 class NodeStatusReporter:
-    """Of one node, put together at the moment of a question."""
+    """Collects the status and metrics of one node on each request."""
 
     def __init__(self, node: NodeAssembly, lifecycle: NodeLifecycle, *, started_at: float) -> None:
-        """`started_at`: by `clocks.elapsed`."""
+        """Start measuring event loop lag. `started_at` is a `clocks.elapsed` time."""
         self._node = node
         self._lag = LoopLag()
         lifecycle.callback(self._lag.close)
@@ -36,7 +36,7 @@ class NodeStatusReporter:
         self._commit = build().get("commit")
 
     def status(self) -> dict[str, Any]:
-        """For `/v1/status`. What a node does not have is not in it."""
+        """Return the data for `/v1/status`. Components that the node lacks are omitted."""
         node, links = self._node, self._node.links
         log = node.voter.status() if node.voter is not None else None
         return {
@@ -61,7 +61,7 @@ class NodeStatusReporter:
         }
 
     def figures(self) -> dict[str, Any]:
-        """For `/metrics` alone, by the paths of its table (node/telemetry/metrics.py)."""
+        """Return the values that only `/metrics` needs, at the paths that node/telemetry/metrics.py uses."""
         node, links = self._node, self._node.links
         figures: dict[str, Any] = {
             "node": {"version": VERSION, "node_id": links.node_id, "role": node.settings.cluster.role},
@@ -90,7 +90,7 @@ class NodeStatusReporter:
 
 
 def step_types(user_types: Mapping[str, StepType]) -> list[dict[str, Any]]:
-    """Every type of step that this node knows, by name."""
+    """Describe all step types that this node knows, sorted by name."""
     own = [describe_module_step(declared) for name, declared in registered().items() if name in user_types]
     taken = {entry["name"] for entry in own}
     return sorted(
@@ -100,7 +100,7 @@ def step_types(user_types: Mapping[str, StepType]) -> list[dict[str, Any]]:
 
 
 def describe_raft(status: RaftStatus) -> dict[str, Any]:
-    """The log's figures."""
+    """Return the status of the Raft log as JSON data."""
     return {
         "role": status.role.value,
         "term": status.term,
@@ -117,7 +117,7 @@ def describe_raft(status: RaftStatus) -> dict[str, Any]:
 
 
 def describe_runners(pool: PoolStats) -> dict[str, Any]:
-    """The figures of this node's runners."""
+    """Return the statistics of this node's runners as JSON data."""
     return {
         "slots": pool.slots,
         "runners_ready": pool.runners_ready,
@@ -135,7 +135,7 @@ def describe_runners(pool: PoolStats) -> dict[str, Any]:
 
 
 def describe_peer_connection(link: PeerConnectionStatus) -> dict[str, Any]:
-    """One link of the mesh, for people."""
+    """Return the status of one peer connection as JSON data."""
     return {
         "peer": link.peer,
         "class": link.cls.value,

@@ -1,4 +1,4 @@
-"""What only a node has that may vote: what it does while it leads, and the log."""
+"""The components that only a node with the voter role has: the Raft log and the leader's services."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ from raft.effects import Role, RoleChanged
 from raft.machine import Event, RaftStatus
 
 HEARTBEAT_LEAD_S: Final = 0.001
-"""The heartbeats of a log that rests leave so long before the beat: ahead of the chores, and with no sleep between."""
+"""The time by which an idle log's heartbeats precede the node's other periodic work, in the same wakeup."""
 
 
 class Voter:
-    """Around the coordinator of one node. From `open_log` on it may lead."""
+    """Connects a node's coordinator to the log and the network. It can become leader after `open_log`."""
 
     def __init__(self, coordinator: Coordinator, network: NodeNetwork) -> None:
         self.coordinator = coordinator
         self.has_founded = False
-        """Its cluster, at this start."""
+        """Whether this node founded its cluster during this start."""
         self.meter = LogMeter()
         self._mesh = network.mesh
         self._watch = network.watch
@@ -81,13 +81,13 @@ class Voter:
         network.mesh.handle(TrafficClass.TASK, on_down=self._task_link_down)
 
     def count_arrivals(self, arrivals: StartCounter) -> None:
-        """Of the starts that other nodes pass on."""
+        """Count the execution starts that other nodes forward."""
         self._server.arrivals = arrivals
 
     async def open_log(
         self, settings: NodeSettings, address: str, *, control: ClusterControl, trust: TrustManager
     ) -> Raft:
-        """Apply its tail, too. `address`: where others reach this node, which a founder writes into the log."""
+        """Open the log and apply its tail. A founding node writes its cluster `address` into the log."""
         directory, coordinator = settings.data_dir, self.coordinator
 
         def members_changed() -> None:
@@ -121,12 +121,12 @@ class Voter:
         return log
 
     def set_distances(self, furthest_s: float, way_s: float) -> None:
-        """See `Distances.keep_telling`."""
+        """Apply the network latencies that `LatencyTracker.report_periodically` reports."""
         self.log.set_round_trip(furthest_s)
         self.coordinator.leader.proposer.way_s = way_s
 
     async def close(self) -> None:
-        """The stores stay open."""
+        """Close the leader's services and the log. The stores stay open."""
         await self.workers.close()
         await self._server.close()
         if self._log is not None:
@@ -134,37 +134,37 @@ class Voter:
 
     @property
     def log(self) -> Raft:
-        """Only for who knows that it is open: whoever leads."""
+        """The Raft log. Use this only where it is known to be open, such as on the leader."""
         assert self._log is not None, "only a node with a log leads"
         return self._log
 
     def status(self) -> RaftStatus | None:
-        """Of the log; None before it is open."""
+        """Return the status of the log, or None before it is open."""
         return None if self._log is None else self._log.status()
 
     def voters(self) -> frozenset[str]:
-        """By the log here."""
+        """Return the IDs of the voters, according to the local log."""
         return frozenset() if self._log is None else frozenset(self._log.status().voters)
 
     def witnesses(self) -> frozenset[str]:
-        """Those of the voters that are."""
+        """Return the IDs of the voters that are witnesses."""
         return frozenset(filter(self._is_witness, self.voters()))
 
     def _is_witness(self, node_id: str) -> bool:
-        if node_id == self._mesh.node_id:  # its replica may not have come to its own admission yet
+        if node_id == self._mesh.node_id:  # Its replica may not have applied its own admission yet.
             return not self.coordinator.may_lead
         member = self.coordinator.state.membership.members.get(node_id)
         return member is not None and site_of(member.labels).is_witness
 
     def learners(self) -> frozenset[str]:
-        """By the log here."""
+        """Return the IDs of the learners, according to the local log."""
         return frozenset() if self._log is None else frozenset(self._log.status().learners)
 
     def _on_event(self, control: ClusterControl, event: Event) -> None:
         self._update_standby()
         self.coordinator.on_raft_event(event)
         if isinstance(event, RoleChanged) and not self._is_leader_still_connected(event):
-            # A witness that is elected only passes the log on: requests wait for the next one, as in an election.
+            # An elected witness only passes on the log. Requests wait for the next leader, as during an election.
             leader = event.leader_id
             self._watch.set(None if leader is None or self._is_witness(leader) else leader, event.term)
         control.membership.poke()
@@ -179,8 +179,11 @@ class Voter:
         standby.is_in_configuration = status.node_id in status.voters or status.node_id in status.learners
 
     def _is_leader_still_connected(self, event: RoleChanged) -> bool:
-        """A log that hears of no leader says little while the leader of its term speaks on the task link: a node whose
-        vote was taken away is not told so."""
+        """Return whether to ignore a "no leader" event, because that term's leader is still connected.
+
+        A node whose vote was removed is not notified. Its log just stops hearing from the leader, while its task
+        connection stays up.
+        """
         leader = self._watch.leader_id
         return (
             event.leader_id is None
@@ -191,7 +194,7 @@ class Voter:
         )
 
     def _task_link_down(self, peer: str, reason: str) -> None:
-        """If the log has said that nobody leads, while the leader still seemed to speak, it is true now."""
+        """Apply a previously ignored "no leader" event when the leader's task connection is lost."""
         status, watch = self.status(), self._watch
         if (
             status is not None

@@ -1,4 +1,4 @@
-"""The runners of one node: the processes in which steps run, and the agent that answers leaders for them."""
+"""Assembles the worker of one node: its pool of runners, and the agent that talks to leaders."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ PLAN_WAIT_S: Final = 10.0
 
 
 class NodeWorker:
-    """The agent is there from the beginning; it takes tasks once the processes run."""
+    """Owns a node's pool and agent. The agent exists from the start, and accepts tasks once the runners are up."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class NodeWorker:
         tracer: Tracer | None,
         on_lines: Callable[[list[LogLine]], None],
     ) -> None:
-        """`api_url`: for addresses that steps hand out; `on_lines`: of what steps print."""
+        """Build the worker. `api_url` is the base of signed links, and `on_lines` receives step output."""
         self._settings = settings
         self._network = network
         self._lifecycle = lifecycle
@@ -107,7 +107,7 @@ class NodeWorker:
             "connect", EgressAuthorizer(access_broker, settings.worker).for_request
         )
         self.pool = WorkerPool(
-            slots=settings.slots or 1,  # a witness's is never started
+            slots=settings.slots or 1,  # A witness never starts its pool.
             settings=replace(
                 settings.worker,
                 payload_dir=str((settings.data_dir / "payloads").resolve()),
@@ -134,16 +134,15 @@ class NodeWorker:
         self.payloads.use(self.pool)
 
     async def start(self) -> None:
-        """Raises WorkerStartFailed. A witness has none."""
+        """Start the runners, unless this node is a witness. Raises `WorkerStartFailed`."""
         if self._settings.cluster.site.is_witness:
             return
         if problem := self._vault.problem():
             log.warning(
                 "this node cannot open what is sealed", extra={"event": "node.key_missing", "reason": problem}
             )
-        probing = asyncio.create_task(
-            self.pool.sandboxes.probe(), name="walls"
-        )  # over long before they are ready
+        # finishes long before the runners are ready
+        probing = asyncio.create_task(self.pool.sandboxes.probe(), name="walls")
         try:
             await self.pool.start()
             await probing
@@ -160,20 +159,20 @@ class NodeWorker:
         self.payloads.catch_up()
 
     def _check_level(self, level: int) -> None:
-        """The leader's word, heard by a node without a log: those with one find out by it."""
+        """Stop the node if it does not support the leader's feature level. Voters also learn this from their log."""
         try:
             check_level_supported(level, schema().level)
         except LevelUnknown as error:
             self._lifecycle.fail(error)
 
     async def _fetch_plan(self, plan: bytes) -> bytes:
-        """A definition, when this node can give its steps what they name."""
+        """Return a definition, once this node can create the signed links that its steps need."""
         definition = await self._definition(plan)
         await self._signal_links.ready_for(definition)
         return definition
 
     async def _definition(self, plan: bytes) -> bytes:
-        """Of the replica here, else of the leader."""
+        """Fetch a definition from the local replica, or else from the leader."""
         if self._coordinator is not None:
             with contextlib.suppress(NotFound):
                 return await self._coordinator.fetch_plan(plan)

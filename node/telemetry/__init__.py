@@ -1,11 +1,11 @@
-"""What a node tells about itself to machines: logs and metrics.
+"""The logs, metrics and traces of a node.
 
-    logs.py        one event, one line            histograms.py  durations counted in buckets, as plain ints
-    metrics.py     the table of every metric       collector.py   reads the figures of the parts into that table
-    figures.py     what is measured for metrics alone: the event loop, the disk, the log's latencies
-    trace_ids.py   which trace things belong to   tracing.py     spans to a collector, where `--otlp` names one
-    http_spans.py  what spans of requests say
+- `metrics.py` (read this first) is the table of metrics, and `collector.py` fills it for Prometheus.
+- `histograms.py` counts durations in buckets, and `measurements.py` measures the event loop, disk and log.
+- `logs.py` formats each event as one log line.
+- `tracing.py` queues spans, and `otlp.py` sends them to the collector that `--otlp` names.
+- `trace_ids.py` handles trace context and span IDs, and `http_spans.py` the attributes of HTTP spans.
 
-A metric is one row of the table; docs/metrics.md is made from it (`python -m tests.unit.docs.metrics`). On the hot path
-a figure is a plain int that its owner adds to; whoever scrapes pays for the rest.
+docs/metrics.md is generated from the table (`python -m tests.unit.docs.metrics`). On the hot path, a metric is a plain
+integer that its owner increments. All other work happens during a scrape.
 """

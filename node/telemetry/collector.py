@@ -1,4 +1,4 @@
-"""From what the parts tell to Prometheus' families, at the moment of a scrape. Keeps nothing itself."""
+"""Converts the statistics of a node's components to Prometheus metrics on each scrape. Stateless."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ MetricValues = Mapping[str, Any]
 
 
 def build_registry(groups: Iterable[MetricGroup], figures: Callable[[], MetricValues]) -> CollectorRegistry:
-    """Everything that /metrics has: the tables, the process, the interpreter."""
+    """Build the registry for `/metrics`: the given groups, and the process and interpreter metrics."""
     registry = CollectorRegistry()
     registry.register(NodeCollector(groups, figures))
     ProcessCollector(registry=registry)
@@ -35,18 +35,18 @@ def build_registry(groups: Iterable[MetricGroup], figures: Callable[[], MetricVa
 
 
 class NodeCollector(Collector):
-    """The tables filled with figures."""
+    """A Prometheus collector that looks up the current value of each declared metric."""
 
     def __init__(self, groups: Iterable[MetricGroup], figures: Callable[[], MetricValues]) -> None:
         self._metrics = [metric for group in groups for metric in group.metrics]
         self._figures = figures
 
     def describe(self) -> list[Family]:
-        """Nothing: else the registry would collect once, before the parts are there."""
+        """Return nothing. Without this method, the registry could collect before the components exist."""
         return []
 
     def collect(self) -> Iterator[Family]:
-        """All families that there are figures for."""
+        """Yield a family for each metric that has a value."""
         figures = self._figures()
         for metric in self._metrics:
             found = _value_at(figures, metric.path)
@@ -85,7 +85,7 @@ def _family(metric: Metric, found: Any) -> Family:
 
 
 def _series(metric: Metric, found: Any) -> list[tuple[list[str], Any]]:
-    """(label values, figure) of each time series."""
+    """Return the (label values, value) of each time series."""
     if not metric.labels:
         return [([], found)]
     if metric.values:

@@ -1,8 +1,8 @@
-"""What spans of HTTP requests say, by OpenTelemetry's semantic conventions for HTTP, stable since 1.23. Pure.
+"""Builds the span attributes of HTTP requests, following OpenTelemetry's conventions (stable since 1.23).
 
-Addresses are told without what may be secret in them: credentials, fields of the query whose names say so, and long
-parts of the addresses of web hooks, which are a login by themselves. The conventions name four such fields; there are
-more.
+Possible secrets are removed from URLs: credentials, query parameters with sensitive names, and the long path segments
+of webhook URLs, which are credentials themselves. The conventions name four sensitive parameters, and this module
+redacts more.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from node.language.steps import uris
 Attributes = dict[str, str | int]
 
 TEXT_CHARS_MAX: Final = 2048
-"""Of one attribute: an address may have megabytes."""
+"""The maximum length of one attribute. A URL can be megabytes long."""
 _HIDDEN: Final = "REDACTED"
 _SECRET_NAME: Final = re.compile(
     "auth|code|credential|hmac|jwt|key|login|pass|pwd|secret|session|sig|ticket|token", re.IGNORECASE
 )
 _CAPABILITY_URL: Final = re.compile("hook|/v1/links/", re.IGNORECASE)
-"""Whoever has such an address may post there: Slack's, Discord's, those of nodes."""
+"""Matches URLs that authorize whoever knows them, such as the webhooks of Slack, Discord and nodes."""
 _LONG_PART: Final = re.compile("(?<=/)[^/]{16,}")
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
@@ -39,7 +39,7 @@ def server_attributes(
     client: str,
     user_agent: str,
 ) -> Attributes:
-    """Of a request that was answered. `target`: path and query as they came; `host`: the header."""
+    """Return the attributes of a served request. `target` is the raw path and query, `host` the header."""
     path, mark, query = target.partition("?")
     found: Attributes = {
         "http.request.method": method,
@@ -62,7 +62,10 @@ def server_attributes(
 def client_attributes(
     *, method: str, url: str, status: int = 0, version: str = "", redirects: int = 0
 ) -> Attributes:
-    """Of a request that was made. `status` 0: there was no answer; `redirects`: how many led to `url`."""
+    """Return the attributes of an outgoing request.
+
+    `status` is 0 if there was no response. `redirects` is the number of redirects that led to `url`.
+    """
     parts = uris.split(url)
     user, at, host = (parts.authority or "").rpartition("@")
     query = None if parts.query is None else redact_query(parts.query)
@@ -84,7 +87,7 @@ def client_attributes(
 
 
 def redact_query(query: str) -> str:
-    """The query with `REDACTED` in the place of what may be secret."""
+    """Return the query with the values of sensitive parameters replaced by `REDACTED`."""
     fields = [field.partition("=") for field in query.split("&")]
     return "&".join(
         f"{name}={_HIDDEN}" if equals and _SECRET_NAME.search(name) else f"{name}{equals}{value}"
@@ -92,7 +95,7 @@ def redact_query(query: str) -> str:
     )
 
 
-@lru_cache(maxsize=256)  # few hosts are asked again and again
+@lru_cache(maxsize=256)  # The same few hosts recur.
 def _server(scheme: str, host: str) -> Attributes:
     name, _, port = host.rpartition(":")
     if not name or not port.isdecimal():  # `host`, `[::1]`, `host:`
@@ -103,7 +106,7 @@ def _server(scheme: str, host: str) -> Attributes:
 
 
 def _sanitize(found: Attributes) -> Attributes:
-    """Of a length to be kept, and as UTF-8 can carry it: headers and paths may have bytes that are none."""
+    """Truncate long strings, and replace the invalid UTF-8 that headers and paths may contain."""
     for name, value in found.items():
         if type(value) is str and (len(value) > TEXT_CHARS_MAX or not value.isascii()):
             found[name] = value[:TEXT_CHARS_MAX].encode(errors="replace").decode()

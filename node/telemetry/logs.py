@@ -1,8 +1,8 @@
-"""Log lines: one event, one line; `event` is `<area>.<what_happened>`, values are fields (STYLE §12).
+"""Formats each log event as one line. `event` is `<area>.<what_happened>`, and values go in fields.
 
     log.info("election won", extra={"event": "raft.election_won", "node_id": me, "term": 9})
 
-As JSON for machines, or plain for people:
+The output is either JSON or plain text:
 
     {"time":"2026-01-02T03:04:05.678Z","level":"info","event":"raft.election_won","msg":"election won","term":9}
     03:04:05.678 info  election won  term=9
@@ -20,7 +20,7 @@ from typing import Any, Final, Literal, TextIO
 LogFormat = Literal["plain", "json"]
 LogLevel = Literal["debug", "info", "warning", "error"]
 
-# A field with a long value is cut: a line must stay a line.
+# Longer field values are truncated to keep lines short.
 _value_chars_max: Final = 2000
 _STANDARD_ATTRIBUTES: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029]")
@@ -28,7 +28,7 @@ _FAKE_RECORD_START: Final = re.compile(r"\n(?=\d)")
 
 
 def configure_logs(*, form: LogFormat, level: LogLevel, stream: TextIO | None = None) -> None:
-    """All logging of the process goes to `stream` (standard error) in this form. Called once, at start."""
+    """Send all logging of the process to `stream` (default: standard error). Call once at startup."""
     handler = logging.StreamHandler(stream or sys.stderr)
     handler.setFormatter(JsonFormatter() if form == "json" else PlainFormatter())
     root = logging.getLogger()
@@ -38,7 +38,7 @@ def configure_logs(*, form: LogFormat, level: LogLevel, stream: TextIO | None = 
 
 
 def extra_fields_of(record: logging.LogRecord) -> dict[str, Any]:
-    """What was passed as `extra`, without the event's name."""
+    """Return the fields that were passed as `extra`, except for `event`."""
     return {
         name: _truncate(value)
         for name, value in vars(record).items()
@@ -56,7 +56,7 @@ class JsonFormatter(logging.Formatter):
     """One JSON object per line."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """The line, without its end."""
+        """Format the record, without a trailing newline."""
         document: dict[str, Any] = {
             "time": _time_text(record.created, "%Y-%m-%dT%H:%M:%S") + "Z",
             "level": record.levelname.lower(),
@@ -70,12 +70,14 @@ class JsonFormatter(logging.Formatter):
 
 
 class PlainFormatter(logging.Formatter):
-    """A line for people; a traceback follows on its own lines.
+    """Formats a record as a human-readable line, followed by its traceback if it has one.
 
-    Texts come from steps and clients too: none acts on a terminal, and none begins a line as a record does."""
+    Text can come from steps and clients. Control characters are therefore escaped, and lines that could pass for a new
+    record are indented.
+    """
 
     def format(self, record: logging.LogRecord) -> str:
-        """The line, without its end."""
+        """Format the record, without a trailing newline."""
         fields = "".join(
             f"  {name}={value}" for name, value in extra_fields_of(record).items() if value is not None
         )

@@ -1,4 +1,4 @@
-"""What is measured for metrics alone: how late the event loop is, how quick the log, how full the disk."""
+"""Measurements that exist only for metrics: event loop lag, Raft log latency and disk usage."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from node.beat import next_beat
 from node.telemetry.histograms import FAST_BUCKETS, Histogram
 
 LAG_INTERVAL_S: Final = 0.5
-"""Two looks a second: a pause of a second is seen, and an idle node stays idle."""
+"""The sampling interval: short enough to catch a one-second pause, and long enough for an idle node."""
 FILES_MAX: Final = 10_000
-"""Looked at in one part of the data directory; payloads are counted by their store."""
+"""The maximum number of files that are examined per directory. The payload store counts its own."""
 
 
 class LogMeter:
-    """Latencies of the log; see raft.machine.Meter."""
+    """Latencies of the log; see raft.machine.RaftMeter."""
 
     def __init__(self) -> None:
         self.commits = Histogram(FAST_BUCKETS)
@@ -30,12 +30,12 @@ class LogMeter:
         self.applied = self.applies.observe
 
     def figures(self) -> Mapping[str, Histogram]:
-        """By the names that the table of metrics has."""
+        """Return the histograms under the names that the metrics table uses."""
         return {"commits": self.commits, "syncs": self.syncs, "applies": self.applies}
 
 
 class LoopLag:
-    """Makes appointments with the event loop, and counts how late it comes."""
+    """Schedules periodic timers and records how late the event loop runs them."""
 
     def __init__(self) -> None:
         self.histogram = Histogram(FAST_BUCKETS)
@@ -50,12 +50,12 @@ class LoopLag:
         self._timer = self._loop.call_at(self._due, self._sample)
 
     def close(self) -> None:
-        """No more appointments."""
+        """Stop sampling."""
         self._timer.cancel()
 
 
 def measure_disk(data_dir: Path, payload_bytes: int) -> dict[str, Any]:
-    """Free and size of the disk; what log, snapshots and stores take of it. Some fifty system calls."""
+    """Return the disk's size and free space, and the usage of each store. Takes about 50 system calls."""
     figures: dict[str, Any] = {
         "parts": {
             "log": _disk_usage(data_dir / "raft" / "journal"),
@@ -73,13 +73,13 @@ def measure_disk(data_dir: Path, payload_bytes: int) -> dict[str, Any]:
 
 
 def _disk_usage(directory: Path, prefix: str = "") -> int:
-    """Bytes on the disk of the files in a directory; a store's file has companions (-wal, -shm)."""
+    """Return the disk space of the files that start with `prefix`, which includes `-wal` and `-shm` files."""
     taken = 0
     try:
         with os.scandir(directory) as entries:
             for _, entry in zip(range(FILES_MAX), entries, strict=False):
                 if entry.name.startswith(prefix) and entry.is_file(follow_symlinks=False):
                     taken += entry.stat(follow_symlinks=False).st_blocks * 512
-    except OSError:  # not there yet, or a file went while we looked
+    except OSError:  # The directory does not exist yet, or a file was just deleted.
         return taken
     return taken

@@ -1,9 +1,11 @@
-"""The table of a node's own metrics: name, meaning, and where its figure is. Features have theirs beside their code.
+"""The table of a node's core metrics. Features declare their metrics next to their own code.
 
-A figure is found by its path in what the parts tell (`collector.py` puts that together): a number; with labels a
-mapping of their values (a tuple for several) to numbers; for histograms `Histogram`s in their place. What is not there
-is left out: a node that only works has no log. Label values are bounded where they are counted, or by `values`; of
-gauges with more than `SERIES_MAX` the largest are told, and the rest together as `other`.
+`collector.py` finds each metric's value by its `path` in the statistics of the node's components. The value is a
+number, or a `Histogram`. For a metric with labels, it is a mapping from label values (a tuple if there are several) to
+those. A metric without a value is omitted: a worker, for example, has no log.
+
+Label cardinality is limited where values are counted, or by `values`. A gauge with more than `SERIES_MAX` series
+exports the largest ones, and sums the rest as `other`.
 """
 
 from __future__ import annotations
@@ -12,31 +14,35 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 SERIES_MAX: Final = 100
-"""Of one gauge: queues are named by users."""
+"""The maximum number of series per gauge, because users choose the names of queues."""
 OTHER: Final = "other"
 
 Kind = Literal["gauge", "counter", "histogram", "summary", "info"]
 MetricScope = Literal["node", "voter", "leader"]
-"""Who has it: every node about itself; all that hold the log, the same as far as they have applied; the leader."""
+"""The nodes that export a metric.
+
+With `node`, each node reports on itself. With `voter`, all nodes with a log report the same value, as far as they have
+applied the log. With `leader`, only the leader reports.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """One row. Counters are exported with `_total` behind `name`."""
+    """The definition of one metric. Counters are exported with `_total` appended to `name`."""
 
     name: str
     kind: Kind
     scope: MetricScope
     help: str
     path: str
-    """Keys, with dots between them."""
+    """The dot-separated keys that lead to the value."""
     labels: tuple[str, ...] = ()
     values: tuple[str, ...] = ()
-    """Of the one label; all are told, 0 too. (): those that there are."""
+    """The values of a single label, which are exported even when 0. If empty, the existing ones are exported."""
 
     @property
     def exported(self) -> str:
-        """The name as a query has it; a histogram's is that of its buckets."""
+        """The name to use in a query. For a histogram, this is the name of its buckets."""
         return self.name + {
             "counter": "_total",
             "histogram": "_bucket",

@@ -1,8 +1,8 @@
-"""Spans on their way to a collector: OpenTelemetry's protocol (OTLP 1.x) over HTTP, in the messages that it publishes.
+"""Exports spans to a collector with OTLP 1.x over HTTP, using OpenTelemetry's protobuf messages.
 
-The only file that imports opentelemetry, and only where `--otlp` asks for it. Its SDK makes several objects of a span
-before that is a message, and takes many times as long (docs/benchmarks.md); here a span is a tuple until it is written
-into the request.
+This is the only module that imports `opentelemetry`, and it is loaded only with `--otlp`. It avoids the SDK, which
+creates several objects per span and is many times slower (docs/benchmarks.md). Here, a span stays a tuple until it is
+written into the request.
 """
 
 from __future__ import annotations
@@ -35,18 +35,18 @@ _KINDS: Final[dict[Kind, Any]] = {
     "client": trace_pb2.Span.SPAN_KIND_CLIENT,
 }
 _ENCODE_BATCH: Final = 64
-"""Spans that are encoded in one turn of the loop: half a millisecond."""
+"""The number of spans that are encoded per loop iteration, which takes about half a millisecond."""
 _RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
-"""Statuses after which the standard wants another try; all others are final."""
+"""The statuses that OTLP defines as retryable. All others are final."""
 _PAUSE_S: Final = 1.0  # before the second try, then twice as long each time
 RETRY_AFTER_S_MAX: Final = 300.0
-"""A collector may ask to be left alone for so long; spans wait in the queue meanwhile."""
+"""The longest Retry-After that is honored. Spans wait in the queue during that time."""
 _RESPONSE_BYTES_MAX: Final = 64 * 1024
 _PROBLEM_CHARS_MAX: Final = 500
 
 
 class TraceSpan(NamedTuple):
-    """Something that has ended. Ids are hex digits, times Unix seconds; `links` are spans of the same trace."""
+    """A finished span. IDs are hexadecimal, times are Unix seconds, and `links` are spans of the same trace."""
 
     name: str
     trace_id: str
@@ -62,8 +62,10 @@ class TraceSpan(NamedTuple):
 
 
 class SpanExportResult(NamedTuple):
-    """What a collector says of a batch: how many spans it `refused`, and why ("": nothing to tell). With `rest_s` the
-    batch is to come again, after so long and not before."""
+    """The result of exporting a batch: how many spans were `refused`, and the `problem`, if any.
+
+    If `wait_s` is set, the batch must be sent again, but not before that time has passed.
+    """
 
     problem: str
     refused: int
@@ -71,10 +73,10 @@ class SpanExportResult(NamedTuple):
 
 
 class OtlpExporter:
-    """Somebody who takes spans. What it needs beside its address comes from the standard's variables."""
+    """Sends spans to a collector. Headers and certificates come from the standard environment variables."""
 
     def __init__(self, endpoint: str, identity: Mapping[str, str], timeout_s: float) -> None:
-        """`identity`: attributes of this node; `timeout_s`: for all tries of one batch."""
+        """Create the exporter. `identity` describes this node, and `timeout_s` covers all tries of a batch."""
         self._url = endpoint.rstrip("/") + "/v1/traces"
         self._timeout_s = timeout_s
         self._resource = Resource()
@@ -86,12 +88,12 @@ class OtlpExporter:
         self._session: aiohttp.ClientSession | None = None
 
     async def export(self, spans: Sequence[TraceSpan]) -> SpanExportResult:
-        """What it says of them. Cancelled, it may have taken them: they then have the same ids again."""
+        """Send a batch, with retries. After a cancellation it may have arrived, and a resend has the same IDs."""
         parts = []
         for start in range(0, len(spans), _ENCODE_BATCH):
             parts.append(self.encode(spans[start : start + _ENCODE_BATCH]))
             await asyncio.sleep(0)
-        body = b"".join(parts)  # protobuf: messages behind each other are their union
+        body = b"".join(parts)  # Concatenating protobuf messages merges them.
         pause_s = _PAUSE_S
         result = SpanExportResult("it does not answer", len(spans))
         deadline = asyncio.get_running_loop().time() + self._timeout_s
@@ -110,7 +112,7 @@ class OtlpExporter:
             return result._replace(wait_s=0.0)
 
     async def _post(self, body: bytes, count: int) -> tuple[SpanExportResult, bool]:
-        """What it says, and whether another try is of no use."""
+        """Send one request. Return its result, and whether that is final."""
         if self._session is None:
             self._session = aiohttp.ClientSession(trust_env=True)
         try:
@@ -128,7 +130,7 @@ class OtlpExporter:
             return SpanExportResult(str(error) or type(error).__name__, count), False
 
     def encode(self, spans: Sequence[TraceSpan]) -> bytes:
-        """An ExportTraceServiceRequest."""
+        """Encode the spans as an `ExportTraceServiceRequest`."""
         request = ExportTraceServiceRequest()
         scope_spans = request.resource_spans.add(resource=self._resource).scope_spans.add(scope=self._scope)
         add = scope_spans.spans.add
@@ -156,22 +158,22 @@ class OtlpExporter:
         return encoded
 
     async def close(self) -> None:
-        """Nothing more is sent."""
+        """Close the HTTP session."""
         if self._session is not None:
             await self._session.close()
 
 
 def _parse_partial_success(body: bytes) -> SpanExportResult:
-    """Of an answer that is a success: `partial_success` names what was not taken, or warns."""
+    """Read the rejected spans or the warning from `partial_success` in a successful response."""
     try:
         partly = ExportTraceServiceResponse.FromString(body).partial_success
-    except DecodeError:  # some answer in JSON, or with a page of a proxy: the status counts
+    except DecodeError:  # The body may be JSON or a proxy's page. Trust the status.
         return SpanExportResult("", 0)
     return SpanExportResult(partly.error_message[:_PROBLEM_CHARS_MAX], max(0, partly.rejected_spans))
 
 
 def _add_attributes(pairs: Any, attributes: Mapping[str, Any]) -> None:
-    """Write texts and integers, which are all that we tell."""
+    """Add the attributes to a message. They are always strings or integers."""
     for key, value in attributes.items():
         if type(value) is str:
             pairs.add(key=key).value.string_value = value
@@ -180,13 +182,13 @@ def _add_attributes(pairs: Any, attributes: Mapping[str, Any]) -> None:
 
 
 def _variable(name: str) -> str:
-    """`OTEL_EXPORTER_OTLP_…`; what is for traces alone comes first."""
+    """Return an `OTEL_EXPORTER_OTLP_…` variable, preferring its `TRACES_` variant."""
     return os.environ.get(f"OTEL_EXPORTER_OTLP_TRACES_{name}") or os.environ.get(
         f"OTEL_EXPORTER_OTLP_{name}", ""
     )
 
 
 def _headers(text: str) -> dict[str, str]:
-    """Of `name=value,name=value`, encoded as in a URL."""
+    """Parse URL-encoded headers of the form `name=value,name=value`."""
     pairs = [pair.partition("=") for pair in text.split(",") if "=" in pair]
     return {unquote(name).strip(): unquote(value).strip() for name, _, value in pairs}

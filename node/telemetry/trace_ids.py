@@ -1,15 +1,15 @@
-"""Which trace something belongs to, by W3C's Trace Context, and the ids of spans. Pure.
+"""Parses and formats W3C Trace Context, and derives span IDs. This module does no I/O.
 
-What callers and other services see are two headers:
+Callers and other services see two headers:
 
-    traceparent: 00-<trace id, 32 hex digits>-<id of the parent span, 16>-<01: sampled, 00: not>
-    tracestate:  vendor=what it wants to know,other=…
+    traceparent: 00-<trace ID, 32 hex digits>-<parent span ID, 16>-<01: sampled, 00: not>
+    tracestate:  vendor=value,other=…
 
-Within the cluster a trace is one text: the `traceparent`, or `fe-…` of the same form with the `tracestate` behind it,
-which a node of 0.1.0 reads as a later version of the standard: it passes the state over.
+Inside the cluster, a trace is one string. It is either the `traceparent`, or the same with version `fe` and the
+`tracestate` appended. A 0.1.0 node reads the latter as a future version of the standard, and ignores the state.
 
-The id of a span follows from what it is about (an execution, an attempt, a step). So each node can tell its own spans
-and name those of others as parents, and nothing but that text has to travel or be stored.
+A span's ID is derived from its execution, attempt or step. Each node can therefore export its own spans and name those
+of other nodes as parents, and only that one string has to be sent or stored.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from typing import Final, NamedTuple
 from node.language.messages import Task
 
 STATE_CHARS_MAX: Final = 512
-"""Of a `tracestate` that are passed on, which is as many as the standard wants at least."""
-_MEMBERS_MAX: Final = 32  # the standard's own bound: a state with more is none
-_LONG_MEMBER: Final = 128  # longer ones go first where there are too many letters
+"""The maximum length of a propagated `tracestate`, which is the minimum that the standard asks for."""
+_MEMBERS_MAX: Final = 32  # The standard's limit. A state with more members is invalid.
+_LONG_MEMBER: Final = 128  # Longer members are dropped first when the state is too long.
 
 _TRACEPARENT: Final = re.compile(
     r"(?!ff)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([0-9a-f]{2})(-.*)?"
@@ -35,11 +35,11 @@ _MEMBER: Final = re.compile(r"[a-z0-9][a-z0-9_\-*/@]{0,255}=[ -+\--<>-~]{0,255}[
 _WITH_STATE: Final = "fe"
 
 current_trace: ContextVar[str] = ContextVar("current_trace", default="")
-"""The trace of the API request that is being answered; "": it is not traced."""
+"""The trace of the API request that is being served, or "" if it is not traced."""
 
 
 class TraceParent(NamedTuple):
-    """What a `traceparent` says."""
+    """The fields of a `traceparent` header."""
 
     trace_id: str
     parent_id: str
@@ -47,7 +47,7 @@ class TraceParent(NamedTuple):
 
 
 def parse(text: str) -> TraceParent | None:
-    """None for what is no `traceparent`. Later versions are read as far as this one goes, as the standard wants."""
+    """Parse a `traceparent`, or return None. As the standard requires, later versions' extra fields are ignored."""
     found = _TRACEPARENT.fullmatch(text)
     if found is None or (found[4] and text.startswith("00")):
         return None
@@ -55,7 +55,7 @@ def parse(text: str) -> TraceParent | None:
 
 
 def parse_state(lines: Sequence[str]) -> str:
-    """The `tracestate` of these header lines, as it is passed on; "" for what is none."""
+    """Return the `tracestate` to propagate for these header lines, or "" if they are invalid."""
     members = [member.strip(" \t") for line in lines for member in line.split(",")]
     members = [member for member in members if member]
     if len(members) > _MEMBERS_MAX or not all(map(_MEMBER.fullmatch, members)):
@@ -68,8 +68,10 @@ def parse_state(lines: Sequence[str]) -> str:
 
 
 def normalize_trace(text: str, *, with_state: bool) -> str:
-    """A trace that another node has sent, as this version writes it; "" for what is none. `with_state`: whoever reads
-    it knows what stands behind (feature level 2)."""
+    """Return another node's trace string in this version's format, or "" if it is invalid.
+
+    `with_state` means that all readers understand the appended state (feature level 2).
+    """
     found = parse(text) if text else None
     if found is None:
         return ""
@@ -78,53 +80,53 @@ def normalize_trace(text: str, *, with_state: bool) -> str:
 
 
 def format_trace(trace_id: str, span_id: str, *, sampled: bool, state: str = "") -> str:
-    """For whoever comes next."""
+    """Build the trace string to propagate, with `span_id` as the parent."""
     text = f"{trace_id}-{span_id}-{'01' if sampled else '00'}"
     return f"{_WITH_STATE}-{text}-{state}" if state else f"00-{text}"
 
 
 def with_parent_span(trace: str, span_id: str) -> str:
-    """The same trace, with another parent."""
+    """Return the trace string with `span_id` as its parent."""
     return f"{trace[:36]}{span_id}{trace[52:]}"
 
 
 def is_sampled(trace: str) -> bool:
-    """Whether somebody tells its spans."""
+    """Return whether the trace's spans are recorded."""
     return trace[53:55] == "01"
 
 
 def traceparent(trace: str) -> str:
-    """The header of this name; "" for no trace."""
+    """Return the `traceparent` header, or "" if there is no trace."""
     return f"00{trace[2:55]}" if trace else ""
 
 
 def tracestate(trace: str) -> str:
-    """The header of this name; "" for none."""
+    """Return the `tracestate` header, or "" if there is none."""
     return trace[56:]
 
 
 def span_id_of(*about: object) -> str:
-    """Sixteen hex digits."""
+    """Derive a span ID of 16 hexadecimal digits from the arguments."""
     return blake2b("\0".join(map(str, about)).encode(), digest_size=8).hexdigest()
 
 
-@lru_cache(maxsize=1024)  # each of its spans and tasks names it
+@lru_cache(maxsize=1024)  # Every span and task of the execution needs it.
 def execution_span(execution_id: str, generation: int) -> str:
-    """`generation` grows when an execution is retried: it then has another span."""
+    """Return an execution's span ID. A retry increases `generation`, and so gets a new span."""
     return span_id_of("execution", execution_id, generation)
 
 
 def task_span(task: Task, attempt: int | None = None) -> str:
-    """Of this attempt, or of another one of the same segment."""
+    """Return the span ID of the task's attempt, or of another `attempt` of the same segment."""
     number = task.attempt if attempt is None else attempt
     return span_id_of("task", task.execution_id, task.segment, task.path, number)
 
 
 def loop_span(execution_id: str, path: tuple[int, ...], body: int) -> str:
-    """Of the attempt that began the rounds of a loop: what runs in them is linked with it."""
+    """Return the span ID of the attempt that started a loop. The spans of its iterations link to it."""
     return span_id_of("rounds", execution_id, path, body)
 
 
 def step_span(task: Task, step_id: str) -> str:
-    """Of a step in an attempt."""
+    """Return the span ID of a step in an attempt."""
     return span_id_of("step", task.execution_id, task.segment, task.path, task.attempt, step_id)

@@ -1,7 +1,7 @@
-"""Spans, for `thaiyyal-node[otel]`: what is traced, and what waits for the collector (otlp.py sends it).
+"""Samples traces and queues their spans for `otlp.py` to export. Requires `thaiyyal-node[otel]`.
 
-A span is a tuple in a bounded queue until a task of the node sends it. When a collector is down or slow, the queue is
-full and spans are dropped, and nothing else happens: nobody waits for an export, not even at a stop.
+Spans wait in a bounded queue until a background task sends them. If the collector is down or slow, the queue fills up
+and spans are dropped. No other work waits for an export, and shutdown allows it only a short time.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ log = logging.getLogger(__name__)
 
 TRACE_SAMPLE: Final = 0.1
 WARNING_INTERVAL_S: Final = 60.0
-"""Between two lines in the log of one kind about a collector."""
+"""The minimum time between two warnings of the same kind about the collector."""
 BATCH_MAX: Final = 2048
-"""Spans in one request to the collector, some 200 bytes each: the request costs as much as 300 of them."""
+"""The maximum spans per request, about 200 bytes each. A request's overhead equals about 300 spans."""
 EXPORT_INTERVAL_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TraceSettings:
-    """Off without an endpoint."""
+    """The settings for tracing, which is disabled without an endpoint."""
 
     endpoint: str = ""
     """Base URL of an OTLP collector (HTTP, protobuf), such as `http://HOST:4318`. Traces are sent to its `/v1/traces`
@@ -48,7 +48,7 @@ class TraceSettings:
 
 
 class RequestTrace(NamedTuple):
-    """`below`: the trace of what follows from the request."""
+    """The trace context of an API request. `child_trace` is passed to the work that the request causes."""
 
     child_trace: str
     span_id: str
@@ -60,10 +60,10 @@ class TracingUnavailable(RequestInvalid):
 
 
 class Tracer:
-    """Decides what is traced and keeps spans until they are sent. `run` sends them; all else returns at once."""
+    """Samples requests and queues spans, without blocking. `run` exports them."""
 
     def __init__(self, settings: TraceSettings, identity: Mapping[str, str]) -> None:
-        """`identity`: attributes of this node. Raises TracingUnavailable."""
+        """Create the tracer. `identity` has the attributes of this node. Raises `TracingUnavailable`."""
         try:
             from node.telemetry.otlp import OtlpExporter, TraceSpan
         except ImportError as error:
@@ -76,15 +76,17 @@ class Tracer:
         self._sample = settings.sample
         self._queue_max = settings.queue_max
         self._queue: deque[TraceSpan] = deque()
-        self._rng = random.Random()  # noqa: S311 - ids of traces are no secrets, and the system's cost a call each
+        self._rng = random.Random()  # noqa: S311 - IDs are not secret; avoids a system call each
         self._warned_at: dict[str, float] = {}
         self._paused_until = float("-inf")
         self.spans_total = 0
         self.dropped_total = 0
 
     def start_request(self, incoming: str | None, state: Sequence[str] = ()) -> RequestTrace | None:
-        """The trace of a request with these headers, `traceparent` and `tracestate`; None: it has none. The caller's
-        decision counts, if there is one: an unsampled trace is passed on, and told by nobody here."""
+        """Return the trace for a request with these `traceparent` and `tracestate` headers, or None.
+
+        The caller's sampling decision takes precedence. An unsampled trace is propagated, but not recorded.
+        """
         caller = parse(incoming) if incoming else None
         if caller is None and self._rng.random() >= self._sample:
             return None
@@ -113,9 +115,11 @@ class Tracer:
         links: Sequence[str] = (),
         error: str = "",
     ) -> None:
-        """Something that has ended, at Unix times. `trace`: its trace, as `begin` gave it, whose parent is that
-        of the span unless `parent_id` names another (None: it has none). `links`: ids of spans of the same trace.
-        `error`: a code."""
+        """Queue a finished span if its trace is sampled. Times are Unix seconds.
+
+        `trace` is a trace string from `start_request`. Its parent is the span's parent, unless `parent_id` names
+        another or is None for a root span. `links` are span IDs in the same trace, and `error` is an error code.
+        """
         if not is_sampled(trace):
             return
         self.spans_total += 1
@@ -140,11 +144,11 @@ class Tracer:
         )
 
     def figures(self) -> dict[str, int]:
-        """For the metrics."""
+        """Return the counters for `/metrics`."""
         return {"spans_total": self.spans_total, "failed_total": self.dropped_total}
 
     async def run(self) -> None:
-        """Send what has come, each second, until cancelled."""
+        """Export the queued spans every second, until cancelled."""
         while True:
             await asyncio.sleep(EXPORT_INTERVAL_S)
             await self._send()
@@ -158,7 +162,8 @@ class Tracer:
                 self._paused_until = clocks.elapsed() + result.wait_s
                 self._warn("tracing.wait", "the collector asks to be left alone; traces wait", result)
                 return
-            for _ in spans:  # only now: a stop in between sends them again
+            # Remove them only now, so that they are resent if a shutdown interrupts the export.
+            for _ in spans:
                 queue.popleft()
             self.dropped_total += result.refused
             if result.refused >= len(spans):
@@ -175,12 +180,12 @@ class Tracer:
             log.warning(text, extra={"event": event, "error": result.problem, **fields})
 
     async def close(self, timeout_s: float) -> None:
-        """When `run` has ended: send what waits, for so long at the most."""
+        """Export the remaining spans within `timeout_s`, and close. Call after `run` has ended."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._send()
         except TimeoutError:
-            pass  # told below, as what waits because the collector wants it to
+            pass  # Unsent spans are logged below.
         finally:
             await self._exporter.close()
         if self._queue:

@@ -1,6 +1,9 @@
-"""Big and sealed values inside others: what stands in their place, and what the runners make of it.
+"""Large and encrypted values: their encoding inside other values, and how runners handle them.
 
-`references.py` is what stands in the place of a value that was cut out, `sealed.py` of one that was encrypted;
-`sealing.py` encrypts and opens. Where values are cut and put back, and where their bytes are: node/cluster/payloads.
-docs/adr/0012-payload-store.md and docs/adr/0016-sealed-payloads.md say why it is so.
+Read `references.py` first: it defines the reference that replaces a value offloaded to the payload store.
+`encrypted_format.py` defines the format of encrypted values, and `encryption.py` encrypts and decrypts them.
+`classified_format.py` and `class_keys.py` do the same for classified (personal) data.
+
+The payload store itself is in node/cluster/payloads. For the design, see `docs/adr/0012-payload-store.md` and
+`docs/adr/0016-sealed-payloads.md`.
 """

@@ -1,11 +1,13 @@
-"""Sealing marked values: AES-256-GCM under a key that needs the tenant's key of classes, and a row (marked.py).
+"""Encrypts classified values with AES-256-GCM, under keys derived from a tenant key and a key row.
 
-    part of a class   KDF(the row's seed, class); of an item: KDF(that, the item's row)
-    key of a value    KDF(the tenant's key of classes and the part of each of its classes, its lock)
+    key part of a data class   KDF(seed of the row, data class); for a loop item: KDF(that part, the item's row id)
+    key of a value             KDF(the tenant's class key and the key part of each data class, the value's key scope)
 
-So a row opens nothing by itself, and nothing opens without it. A key seals the few values of one execution: its nonces
-are random. KDF is the one-step derivation of NIST SP 800-56C with SHA-256. Every start and task needs several keys, and
-an HMAC under a new key takes four times as long.
+A key row alone therefore decrypts nothing, and nothing can be decrypted without it. Each key encrypts only the few
+values of one execution, so random nonces are safe. `classified_format.py` describes the stored format.
+
+KDF is the one-step derivation of NIST SP 800-56C with SHA-256. Every start and every task needs several keys, and an
+HMAC with a new key takes four times as long.
 """
 
 from __future__ import annotations
@@ -43,37 +45,40 @@ _NONCE_BYTES: Final = 12
 _FIRST_BLOCK: Final = b"\0\0\0\1"  # the counter of the KDF
 
 KeyParts = Mapping[bytes, Mapping[str, bytes]]
-"""Row -> class -> its part."""
+"""Key parts by row id and data class."""
 MaskFunction = Callable[[KeyScope], str]
-"""What stands for a value whose keys are not here; or it raises."""
+"""Returns the placeholder for a value whose keys are not available, or raises an error."""
 
 
 class DataErased(DecryptionFailed):
-    """The key of a value is gone."""
+    """A value cannot be decrypted because its key was erased."""
 
 
 def new_seed() -> bytes:
-    """Of a row."""
+    """Return a random seed for a new key row."""
     return os.urandom(SEED_BYTES)
 
 
 def derive_key_part(seed: bytes, name: str) -> bytes:
-    """What a row gives to the keys of this class."""
+    """Derive the key part of the data class `name` from the seed of a key row."""
     return sha256(b"%b%bclass %b" % (_FIRST_BLOCK, seed, name.encode())).digest()[:SEED_BYTES]
 
 
 def derive_item_key_part(part: bytes, row: bytes) -> bytes:
-    """The same of an item's row, by that of its execution."""
+    """Derive the key part of a loop item's row from the key part of its execution."""
     return sha256(b"%b%bitem %b" % (_FIRST_BLOCK, part, row)).digest()[:SEED_BYTES]
 
 
 def item_row_id(within: bytes, seed: bytes, subjects: bytes) -> bytes:
-    """The id of the row for items about these subjects. Without the execution's seed it tells nothing of them."""
+    """Return the id of the key row for loop items about these data subjects.
+
+    Without the execution's seed, the id reveals nothing about the subjects.
+    """
     return within[:ROW_BYTES] + hmac.digest(seed, b"item " + within + subjects, "sha256")[:ITEM_BYTES]
 
 
 def hash_subjects(tenant_key: bytes, subjects: Iterable[str]) -> bytes:
-    """What is kept of these subjects, joined. Raises SubjectInvalid."""
+    """Return the sorted, concatenated digests of the data subjects. Raises SubjectInvalid."""
     found = set()
     for kind, text in map(normalize_subject, subjects):
         digest = _subject_hmac(tenant_key).copy()
@@ -89,24 +94,24 @@ def hash_subjects(tenant_key: bytes, subjects: Iterable[str]) -> bytes:
 
 @lru_cache(maxsize=256)
 def _subject_hmac(tenant_key: bytes) -> hmac.HMAC:
-    """To be copied: setting the key is most of the work."""
+    """Return a keyed HMAC that callers must copy. It is cached because setting the key is most of the work."""
     return hmac.new(tenant_key, b"thaiyyal subject\0", "sha256")
 
 
 def raise_erased(key_scope: KeyScope) -> str:
-    """The Mask of those who cannot do without the value."""
+    """Raise DataErased. This is the `MaskFunction` of callers that need the real value."""
     raise DataErased(f"data of the class {', '.join(key_scope.classes)} is erased")
 
 
 def class_encryptor_for(tenant_key: bytes, key_scope: KeyScope, seed: bytes) -> ClassEncryptor:
-    """For the row of an execution or a kept value, which has this seed."""
+    """Return the encryptor for the key row of an execution or a key-value entry, given the row's seed."""
     return ClassEncryptor(
         tenant_key, key_scope.encoded(), b"".join([derive_key_part(seed, name) for name in key_scope.classes])
     )
 
 
 class ClassKeys:
-    """What one task or request can seal and open: by the seeds of rows, or by single parts."""
+    """The keys to classified data that one task or request has: seeds of key rows, or single key parts."""
 
     __slots__ = ("_encryptors", "_parts", "seeds", "tenant_key")
 
@@ -119,21 +124,23 @@ class ClassKeys:
         self._encryptors: dict[KeyScope, ClassEncryptor] = {}
 
     def encryptor(self, key_scope: KeyScope) -> ClassEncryptor:
-        """Raises Erased."""
+        """Return the encryptor for a key scope. Raises DataErased if a key is missing."""
         encryptor = self._find_encryptor(key_scope)
         if encryptor is None:
             raise DataErased(raise_erased(key_scope))
         return encryptor
 
     def can_decrypt(self, key_scope: KeyScope) -> bool:
-        """Are all its keys here?"""
+        """Return whether all keys of the key scope are available."""
         return self._find_encryptor(key_scope) is not None
 
     def decrypt(
         self, value: bytes, mask: MaskFunction = raise_erased, seen: set[KeyScope] | None = None
     ) -> bytes:
-        """The encoded value with what is marked in it opened, or masked; `seen` gets the locks. Raises SealBroken,
-        ReferenceInvalid."""
+        """Decrypt the classified parts of an encoded value, and mask those whose keys are missing.
+
+        Each key scope that is found is added to `seen`. Raises DecryptionFailed or ReferenceInvalid.
+        """
 
         def decrypt_body(body: bytes) -> bytes:
             found = key_scope_at(body, HEAD_BYTES)
@@ -152,7 +159,7 @@ class ClassKeys:
     def decrypt_text(
         self, text: str, mask: MaskFunction = raise_erased, seen: set[KeyScope] | None = None
     ) -> str:
-        """The same of a text. The pieces of one that stays closed become one mask."""
+        """Decrypt or mask the classified parts of a text. The pieces of one masked part share one mask."""
 
         def decrypt_tokens(tokens: Sequence[str]) -> str | None:
             encrypted = [token_bytes(token) for token in tokens]
@@ -200,19 +207,19 @@ class ClassKeys:
 
 
 class ClassEncryptor(Encryptor):
-    """Seals and opens under one lock."""
+    """Encrypts and decrypts the values of one key scope."""
 
-    text_piece_bytes = 180  # the lock takes room, too
+    text_piece_bytes = 180  # leaves space for the key scope
 
     def __init__(self, tenant_key: bytes, key_scope: bytes, parts: bytes) -> None:
-        """`lock`: encoded; `parts`: of its classes, joined."""
+        """Derive the key from the encoded key scope and the concatenated key `parts` of its data classes."""
         self._hmac_key = tenant_key
         self._prefix = key_scope
         key = sha256(b"%b%b%bthaiyyal marked%b" % (_FIRST_BLOCK, tenant_key, parts, key_scope)).digest()
         self._cipher: AESGCM = _import_aes()[0](key)
 
     def decrypt_bytes(self, encrypted: bytes, head: bytes) -> bytes:
-        """What stands behind the lock. Raises SealBroken."""
+        """Decrypt the nonce and ciphertext that follow the key scope. Raises DecryptionFailed."""
         try:
             return self._cipher.decrypt(encrypted[:_NONCE_BYTES], encrypted[_NONCE_BYTES:], head)
         except (_import_aes()[1], ValueError):
@@ -225,7 +232,7 @@ class ClassEncryptor(Encryptor):
 
 @cache
 def _import_aes() -> tuple[type[AESGCM], type[Exception]]:
-    """Not above: it takes 10 MB, which runners that open nothing need not pay."""
+    """Import AES lazily, to save 10 MB in runners that never decrypt anything."""
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 

@@ -1,4 +1,4 @@
-"""Marked inputs are sealed by whoever can read them: the node that takes a start, or a parent's runner."""
+"""Encrypts classified inputs, on the node that accepts a start or in the runner of a parent execution."""
 
 from __future__ import annotations
 
@@ -17,14 +17,17 @@ from node.values.policy_keys import compute_keys_or_shared
 from node.values.references import fields_of, object_of, text_of_element
 
 CLASSIFICATION_NEEDED: Final = "marks_needed"
-"""Inputs were sealed by other marks than the workflow has: their sender, or the step, is to do it again."""
+"""The error code for inputs that were encrypted with a different classification than the workflow's.
+
+The sender, or the parent's step, must encrypt them again.
+"""
 _MASK: Final = re.compile(r"\[([a-z][a-z0-9_, -]{0,400})\]")
 
 
 def merge_classifications(
     own: WorkflowClassification | None, more: WorkflowClassification | None
 ) -> WorkflowClassification | None:
-    """What counts where there are two."""
+    """Return the union of two classifications. If both list a host, the entry in `own` wins."""
     if own is None or more is None:
         return own or more
     return WorkflowClassification(
@@ -42,14 +45,14 @@ def merge_classifications(
 
 
 def classes_in(*classification: WorkflowClassification | None) -> DataClasses:
-    """All that inputs and steps have by any of these."""
+    """Return all data classes that the classifications assign to inputs and steps."""
     return merge_classes(
         *[named for each in classification if each for named in (*each.inputs.values(), *each.steps.values())]
     )
 
 
 def classes_of_input(classification: WorkflowClassification, name: bytes) -> DataClasses:
-    """By its encoded name."""
+    """Return the data classes of the input with this encoded name."""
     own = classification.inputs.get(text_of_element(name) or "", ())
     return merge_classes(own, classification.inputs["*"]) if "*" in classification.inputs else own
 
@@ -57,8 +60,10 @@ def classes_of_input(classification: WorkflowClassification, name: bytes) -> Dat
 def encrypt_classified_inputs(
     tenant_key: bytes, classification: WorkflowClassification, row: bytes, inputs: bytes | None
 ) -> tuple[bytes | None, NewDataKey]:
-    """(the inputs with the marked ones sealed, the new row that they are sealed under). Those name no payloads. Raises
-    SubjectInvalid, ReferenceInvalid."""
+    """Encrypt the classified inputs. Return all inputs and the new key row.
+
+    The classified inputs must not refer to payloads. Raises SubjectInvalid or ReferenceInvalid.
+    """
     fields = (fields_of(inputs) if inputs is not None else None) or []
     key = encrypt_classified_fields(tenant_key, classification, row, fields)
     return object_of(fields) if fields else inputs, key
@@ -67,7 +72,7 @@ def encrypt_classified_inputs(
 def encrypt_classified_fields(
     tenant_key: bytes, classification: WorkflowClassification, row: bytes, fields: list[tuple[bytes, bytes]]
 ) -> NewDataKey:
-    """The same of encoded names and values, in place."""
+    """Encrypt the classified ones of the encoded (name, value) pairs in place, and return the new key row."""
     seed, subject_expressions, wildcard_classes = (
         new_seed(),
         " ".join(classification.subjects),
@@ -98,7 +103,10 @@ def encrypt_classified_fields(
 
 
 def find_masked_input(classification: WorkflowClassification, fields: Sequence[tuple[bytes, bytes]]) -> str:
-    """The name of a marked input that is its own mask, as somebody has copied it from an answer; "": there is none."""
+    """Return the name of a classified input whose value is its own mask, or "" if there is none.
+
+    This happens when someone copies inputs from a masked response.
+    """
     for name, value in fields:
         if b"[" in value[:6] and is_mask(value, classes_of_input(classification, name)):
             return text_of_element(name) or ""
@@ -106,7 +114,7 @@ def find_masked_input(classification: WorkflowClassification, fields: Sequence[t
 
 
 def is_mask(value: bytes, classes: DataClasses) -> bool:
-    """Is an encoded value what readers get in the place of one with any of these classes?"""
+    """Return whether an encoded value is the mask for any of these data classes."""
     found = _MASK.fullmatch(text_of_element(value[:500]) or "")
     return found is not None and not set(found[1].split(", ")).isdisjoint(classes)
 
@@ -120,8 +128,10 @@ def hash_classified_keys(
     tenant: str,
     execution_id: str,
 ) -> dict[str, str]:
-    """Keys of policies by expression, with what stands for those that marked inputs go into. The others stay as they
-    are: workflows without marks may share them."""
+    """Return the policy keys by expression, hashing those that depend on classified inputs.
+
+    The other keys are unchanged, because workflows without a classification may share them.
+    """
     fields: Sequence[tuple[bytes, bytes]] = (fields_of(inputs) if inputs is not None else None) or ()
     plain = object_of([(name, value) for name, value in fields if not classes_of_input(classification, name)])
     return {

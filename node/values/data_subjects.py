@@ -1,7 +1,8 @@
-"""Whom data is about. A subject is a name of a person: a mail address, a number, any other text.
+"""Identifiers of data subjects: an email address, a number, or any other text that names a person.
 
-The cluster keeps only its **digest**: one byte for its kind, and an HMAC of its normal form under the tenant's key of
-classes (class_keys.py). Names of different kinds in one place are taken for one person, two of one kind for two people.
+The cluster stores only the **digest** of an identifier: one byte for its kind, and an HMAC of its normalized form under
+the tenant's class key (`class_keys.py`). Identifiers of different kinds in one place count as one person. Two of the
+same kind count as two people.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.values import Value
 
 subjects_max: Final = 16
-"""Of one execution, item or kept value."""
+"""The maximum number of data subjects of one execution, loop item or key-value entry."""
 subject_chars_max: Final = 320
-"""The longest mail address that there can be."""
+"""The maximum length of an email address."""
 DIGEST_BYTES: Final = 11
 _WORK_MAX: Final = 100_000
 _MAIL: Final = re.compile(r"(?:[^<>]*<)?(?:mailto:)?([^\s<>@]+@[^\s<>@]+)>?")
@@ -30,12 +31,14 @@ _INVISIBLE_CHARS: Final = dict.fromkeys(map(ord, "\u00ad\u200b\u200e\u200f\u202a
 
 
 class SubjectInvalid(ValueError):
-    """Something names nobody, or too many. The text has no value in it."""
+    """A data subject is invalid, or there are too many. The message never quotes a value."""
 
 
 def normalize_subject(subject: str) -> tuple[bytes, str]:
-    """(its kind, what is compared): a mail address in lower case, a number or an account without spaces, any other
-    text in lower case with single spaces. Raises SubjectInvalid."""
+    """Return the kind of an identifier and its normalized text. Raises SubjectInvalid.
+
+    All text is lowercased. Numbers and account numbers lose their spaces, and other text has its whitespace collapsed.
+    """
     if len(subject) > subject_chars_max:
         raise SubjectInvalid(f"a subject has {len(subject)} characters (limit {subject_chars_max})")
     if not subject.isascii():
@@ -55,8 +58,10 @@ def normalize_subject(subject: str) -> tuple[bytes, str]:
 
 
 def evaluate_subjects(expressions: Iterable[str], names: Mapping[str, Value]) -> list[str]:
-    """What these give: each a text, a number, or a list of them. Null, an empty text and an input that is left out
-    name nobody. Raises SubjectInvalid."""
+    """Evaluate subject expressions, each of which yields a string, a number, or a list of them.
+
+    Null, an empty string and an omitted input identify nobody and are skipped. Raises SubjectInvalid.
+    """
     scope = ExpressionScope(dict(names))
     scope.work_left = _WORK_MAX
     found: list[str] = []
@@ -79,16 +84,16 @@ def evaluate_subjects(expressions: Iterable[str], names: Mapping[str, Value]) ->
 
 
 def split_digests(joined: bytes) -> list[bytes]:
-    """Digests that stand one after the other."""
+    """Split concatenated digests."""
     return [joined[at : at + DIGEST_BYTES] for at in range(0, len(joined), DIGEST_BYTES)]
 
 
 def merge_digests(*joined: bytes) -> bytes:
-    """Each of their digests once, in order."""
+    """Return the sorted union of several strings of concatenated digests."""
     return b"".join(sorted({digest for each in joined for digest in split_digests(each)}))
 
 
 def count_people(joined: bytes) -> int:
-    """How many people these digests stand for at least."""
+    """Return the minimum number of people that the digests represent."""
     kinds = merge_digests(joined)[::DIGEST_BYTES]
     return max(map(kinds.count, set(kinds)), default=0)

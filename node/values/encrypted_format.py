@@ -1,12 +1,15 @@
-"""What a sealed value looks like to those who cannot open it. No cryptography here (node/values/sealing.py).
+"""The format of encrypted values and texts, as far as it can be read without keys.
 
-A **sealed value** is a msgpack extension, and may stand wherever an encoded value may, as a reference may
-(references.py). Its first byte tells what type the value has, so that declared inputs can be checked; beside it
-a reader without the key learns the size. In the payload store it lies without the extension's head, so that a
-reference to it tells the type too: no encoded value begins as such bytes do.
+An **encrypted value** is a msgpack extension. Like a reference (`references.py`), it may appear wherever an encoded
+value may. The first byte of its body gives the type of the value, so that declared inputs can be checked. A reader
+without the key learns only the type and the size. The payload store holds the body without the extension header, so
+that a reference to it gives the type too. This is unambiguous, because no encoded value starts like such a body.
 
-A **sealed text** stands inside of an error text, between ⟦ and ⟧: errors are put together and cut by many. It names
-in clear the phrases of it that a coordinator looks for, and a letter code that equal errors share.
+An **encrypted text** is embedded in an error message between ⟦ and ⟧, because many places concatenate and truncate
+error messages. It shows in plaintext the phrases that the coordinator searches for, and a fingerprint that equal errors
+share.
+
+The cryptography is in `encryption.py`.
 """
 
 from __future__ import annotations
@@ -27,10 +30,10 @@ from node.values.references import (
 
 _CODE: Final = 21
 ENCRYPTED_MARKER: Final = b"\x7fTNS"
-"""In every sealed value, behind its first byte. Bytes without it hold none: the quick look."""
-_HEAD: Final = b"\xc9"  # an extension with a length of four bytes
+"""Follows the type byte of every encrypted value. A search for it quickly rules out other values."""
+_HEAD: Final = b"\xc9"  # an extension with a four-byte length field
 _HEAD_BYTES: Final = 6
-_BODY_BYTES_MIN: Final = 40  # so that no number (9 bytes, any of them) looks like one
+_BODY_BYTES_MIN: Final = 40  # so that a number (9 arbitrary bytes) never looks like a body
 
 ENCRYPTED_TEXT_MARKER: Final = "⟦sealed:"
 _TEXT: Final = re.compile(r"⟦sealed:(?:([a-p]{16})\.([A-Za-z0-9_-]*)(?:\|[^⟧]*)?⟧|[^⟧]*⟧?)")
@@ -40,12 +43,12 @@ ENCRYPTED_TEXT_PLACEHOLDER: Final = "(sealed text)"
 
 
 def wrap_encrypted_body(body: bytes) -> bytes:
-    """A sealed value of what it holds: a type byte, SEAL_MARK, and the rest."""
+    """Build an encrypted value from its body: a type byte, ENCRYPTED_MARKER, and the encrypted data."""
     return _HEAD + len(body).to_bytes(4, "big") + bytes((_CODE,)) + body
 
 
 def encrypted_body_of(value: bytes) -> bytes | None:
-    """What a sealed value holds; None for any other encoded value."""
+    """Return the body of an encrypted value, or None for any other encoded value."""
     if (
         len(value) > _HEAD_BYTES + _BODY_BYTES_MIN
         and value[0] == _HEAD[0]
@@ -56,7 +59,7 @@ def encrypted_body_of(value: bytes) -> bytes | None:
 
 
 def from_store(data: bytes) -> bytes:
-    """The encoded value of the bytes of a payload."""
+    """Convert the bytes of a payload to an encoded value."""
     return (
         wrap_encrypted_body(data)
         if data.startswith(ENCRYPTED_MARKER, 1) and len(data) > _BODY_BYTES_MIN
@@ -65,17 +68,17 @@ def from_store(data: bytes) -> bytes:
 
 
 def for_store(value: bytes) -> bytes:
-    """The bytes of a payload with this value: a sealed one lies without the head of its extension."""
+    """Convert an encoded value to the bytes of a payload. An encrypted value loses its extension header."""
     return encrypted_body_of(value) or value
 
 
 def is_opaque(value: bytes) -> bool:
-    """Does it hold something that is to be read elsewhere, or only by others?"""
+    """Return whether an encoded value may contain a payload reference or an encrypted value."""
     return REFERENCE_MARKER in value or ENCRYPTED_MARKER in value
 
 
 def blank_opaque_values(value: bytes) -> bytes:
-    """The encoded value with small values of the same types in the place of references and sealed values."""
+    """Replace the references and encrypted values in an encoded value with placeholders of the same types."""
     if (whole := encrypted_body_of(value)) is not None:
         return placeholder_of_type(whole[0])
     value = replace_references(value, lambda reference: placeholder_of_type(reference.head))
@@ -85,9 +88,10 @@ def blank_opaque_values(value: bytes) -> bytes:
 def replace_encrypted(
     value: bytes, replace_body: Callable[[bytes], bytes], text: Callable[[str], str] | None = None
 ) -> bytes:
-    """The encoded value with something else in the place of what sealed values hold, and of texts with TEXT_MARK.
+    """Replace each encrypted value inside `value` with `replace_body(body)`.
 
-    Raises ReferenceInvalid for bytes that are no encoded value.
+    If `text` is given, it is applied to each string that contains an encrypted text. Raises ReferenceInvalid if the
+    bytes are not an encoded value.
     """
     has_texts = text is not None and ENCRYPTED_TEXT_MARKER_BYTES in value
     if ENCRYPTED_MARKER not in value and not has_texts:
@@ -109,7 +113,10 @@ def replace_encrypted(
 
 
 def format_encrypted_text(fingerprint: str, token: str, phrases: list[str]) -> str:
-    """`likeness`: 16 letters from a to p, the same for errors that are alike; `token`: URL-safe base64."""
+    """Format one piece of an encrypted text.
+
+    `fingerprint` is 16 letters from a to p, and is equal for similar errors. `token` is URL-safe base64.
+    """
     shown = "".join(f"|{phrase}" for phrase in phrases if "⟧" not in phrase)
     return f"{ENCRYPTED_TEXT_MARKER}{fingerprint}.{token}{shown}⟧"
 
@@ -117,8 +124,11 @@ def format_encrypted_text(fingerprint: str, token: str, phrases: list[str]) -> s
 def replace_encrypted_texts(
     text: str, by: Callable[[Sequence[str]], str | None], *, key: Callable[[str], object]
 ) -> str:
-    """With something else in the place of each sealed text, given the tokens of its pieces: neighbours with the same
-    `key`. None leaves it as it is. A piece that was cut is said to be sealed."""
+    """Replace each encrypted text with `by(tokens)`, or leave it unchanged if that returns None.
+
+    Adjacent pieces whose tokens have the same `key` count as one text. A truncated piece becomes
+    ENCRYPTED_TEXT_PLACEHOLDER.
+    """
     if ENCRYPTED_TEXT_MARKER not in text:
         return text
 
@@ -141,15 +151,15 @@ def split_at_encrypted(text: str) -> list[tuple[str, bool]]:
 
 
 def tokens_in(text: str) -> list[str]:
-    """Of the sealed texts in a text that are whole."""
+    """Return the tokens of all encrypted pieces in a text that are not truncated."""
     return [found[2] for found in _TEXT.finditer(text) if found[2]]
 
 
 def with_text_fingerprints(text: str) -> str:
-    """What stays of sealed texts where errors are compared."""
+    """Replace each encrypted text with its fingerprint, so that errors can be compared."""
     return _TEXT.sub(lambda found: found[1] or "", text) if ENCRYPTED_TEXT_MARKER in text else text
 
 
 def redact_encrypted_texts(text: str) -> str:
-    """For who can open none of them."""
+    """Replace each encrypted text with a placeholder, for callers without a key."""
     return _RUN.sub(ENCRYPTED_TEXT_PLACEHOLDER, text) if ENCRYPTED_TEXT_MARKER in text else text

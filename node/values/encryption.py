@@ -1,14 +1,14 @@
-"""Sealing values: AES-256-GCM under a data key of their tenant, in whatever process has that key.
+"""Encrypts values with AES-256-GCM under a data key of their tenant, in any process that has the key.
 
-Each `Sealer` (one for a tenant and process) has a salt and counts: the key of its values is derived from data key and
-salt, the nonce is the counter. So no nonce comes twice, however many processes seal, however long a data key is used.
-Random nonces under one key would have to end after some 2^32 values, which is days here.
+Each `TenantEncryptor` (one per tenant and process) has a salt and a counter. Its key is derived from the data key and
+the salt, and the nonce is the counter. No nonce is therefore reused, however many processes encrypt and however long a
+data key is in use. Random nonces under one key are safe for only about 2^32 values, which a cluster can reach in days.
 
-    value   type byte · SEAL_MARK · id of the data key (4) · salt (12) · counter (8) · ciphertext and tag
-    text    the same from the id on, as URL-safe base64, in pieces: who cuts an error text loses its end only
+    value   type byte · ENCRYPTED_MARKER · data key id (4) · salt (12) · counter (8) · ciphertext and tag
+    text    the same from the id on, as URL-safe base64; in pieces, so that truncation loses only the end
 
-What must be compared without being read (keys of policies and caches, requests under one idempotency key) becomes an
-HMAC under the tenant's first data key, which stays the same when a newer one is used for values.
+Some data must be compared without being read: policy keys, cache keys, and requests with the same idempotency key. It
+is replaced by an HMAC under the tenant's first data key, so key rotation does not change it.
 """
 
 from __future__ import annotations
@@ -51,16 +51,16 @@ KEY_ID_BYTES: Final = 4
 SALT_BYTES: Final = 12
 _COUNTER_BYTES: Final = 8
 _CIPHERTEXT_OFFSET: Final = KEY_ID_BYTES + SALT_BYTES + _COUNTER_BYTES
-_TOKEN_PREFIX_CHARS: Final = 20  # of a token: its data key and most of its salt
-_CIPHERS_MAX: Final = 4096  # derived keys remembered; one for each process that has sealed
+_TOKEN_PREFIX_CHARS: Final = 20  # covers the data key id and most of the salt
+_CIPHERS_MAX: Final = 4096  # cached derived keys, one per process that encrypted values
 
 
 class DecryptionFailed(Exception):
-    """A sealed value cannot be opened; the text says why."""
+    """An encrypted value cannot be decrypted. The message gives the reason."""
 
 
 class DataKey(Struct, frozen=True):
-    """A key of a tenant, as processes get it that may see the tenant's values."""
+    """A tenant's data key, as given to processes that may read the tenant's values."""
 
     id: bytes
     key: bytes
@@ -70,30 +70,30 @@ class DataKey(Struct, frozen=True):
 
 
 class TenantKeys(Struct, frozen=True):
-    """What a process needs to seal and open for a tenant; travels to runners only."""
+    """The keys that a process needs to encrypt and decrypt a tenant's values. They are sent only to runners."""
 
     tenant: str
     keys: list[DataKey]  # oldest first
     current: bytes
 
     def encryptor(self, salt: bytes) -> TenantEncryptor:
-        """`salt`: random, for this one."""
+        """Create an encryptor. `salt` must be random and used only once."""
         return TenantEncryptor(self.keys, self.current, salt, self.tenant)
 
 
 class Encryptor:
-    """What is the same under every kind of key: a tenant's (`Sealer`), or those of classes (class_keys.py)."""
+    """Base class for encryption with a tenant's data keys or with the keys of data classes (`class_keys.py`)."""
 
     text_piece_bytes: ClassVar[int] = 300
-    """Of an error text in one piece: sealed, it fits into what lists show (500 characters)."""
+    """Plaintext bytes per piece of an error message. One encrypted piece fits the 500 characters that lists show."""
     _hmac_key: bytes
-    """The key of what is compared."""
+    """The key for hashing data that is compared but never read."""
 
     def _encrypt_bytes(self, plain: bytes, head: bytes) -> bytes:
         raise NotImplementedError
 
     def encrypt(self, value: bytes) -> bytes:
-        """The sealed value of an encoded one. References stay outside: whoever keeps payloads must see them."""
+        """Encrypt an encoded value. References stay readable, because payload retention must see them."""
         if ENCRYPTED_MARKER in value and encrypted_body_of(value) is not None:
             return value
         if REFERENCE_MARKER in value:
@@ -108,14 +108,16 @@ class Encryptor:
         return wrap_encrypted_body(head + self._encrypt_bytes(value, head))
 
     def encrypt_fields(self, fields: Sequence[tuple[bytes, bytes]]) -> bytes:
-        """An object of these fields (encoded name, encoded value), whose names stay readable."""
+        """Build an object from encoded (name, value) pairs, with encrypted values and readable names."""
         return object_of([(name, self.encrypt(value)) for name, value in fields])
 
     def encrypt_text(
         self, text: str, *, phrases: Sequence[str] = (), like: Callable[[str], str] = str
     ) -> str:
-        """An error text that shows nothing but those of `phrases` that are in it. Texts for which `like` gives the
-        same have the same likeness."""
+        """Encrypt an error message, revealing only which of the `phrases` it contains.
+
+        Messages for which `like` returns the same text get the same fingerprint.
+        """
         if not text:
             return text
         return self.encrypt_part(
@@ -136,15 +138,15 @@ class Encryptor:
             shown = []
         return "".join(pieces)
 
-    # ---- what is compared and never read ----------------------------------------------------------------------
+    # ---- keyed hashes --------------------------------------------------------------------------------------
 
     def hash_text(self, purpose: str, text: str) -> str:
-        """Stands for a text: the same for the same one, and tells nothing of it."""
+        """Return a keyed hash that is equal for equal texts and reveals nothing else about them."""
         digest = self._hmac(purpose.encode(), text.encode("utf-8", "surrogatepass"))
         return "~" + base64.urlsafe_b64encode(digest[:18]).decode()
 
     def digest(self, data: bytes) -> bytes:
-        """Of a whole request."""
+        """Return the keyed hash of a whole request."""
         return self._hmac(b"request", data)[:16]
 
     def _hmac(self, purpose: bytes, data: bytes) -> bytes:
@@ -152,7 +154,7 @@ class Encryptor:
 
 
 class _NullEncryptor(Encryptor):
-    """For what stays readable among things that do not."""
+    """An encryptor that returns its input unchanged, for data that stays readable."""
 
     def encrypt(self, value: bytes) -> bytes:
         return value
@@ -176,12 +178,14 @@ NO_ENCRYPTION: Final = _NullEncryptor()
 
 
 class TenantEncryptor(Encryptor):
-    """Seals and opens for one tenant. Methods may be called by several threads."""
+    """Encrypts and decrypts the values of one tenant. The methods are thread-safe."""
 
     def __init__(self, keys: Sequence[DataKey], current: bytes, salt: bytes, tenant: str = "default") -> None:
-        """`keys`: oldest first, at least one; `current`: the id of the one that seals; `salt`: random, for this
-        object alone."""
-        # here, not above: it takes 10 MB, which runners that open nothing need not pay
+        """Create an encryptor that encrypts with the data key whose id is `current`.
+
+        `keys` has at least one key, oldest first. `salt` must be random and unique to this object.
+        """
+        # Imported lazily, to save 10 MB in runners that never decrypt anything.
         from cryptography.exceptions import InvalidTag
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
@@ -198,8 +202,8 @@ class TenantEncryptor(Encryptor):
     # ---- values -----------------------------------------------------------------------------------------------
 
     def decrypt(self, value: bytes) -> bytes:
-        """The encoded value with all in it opened that is not marked. Raises SealBroken, ReferenceInvalid."""
-        body = encrypted_body_of(value)  # the usual value is sealed as a whole
+        """Decrypt all of an encoded value except its classified parts. Raises DecryptionFailed or ReferenceInvalid."""
+        body = encrypted_body_of(value)  # most values are encrypted as a whole
         return (
             replace_encrypted(value, self._decrypt_body, self.decrypt_text)
             if body is None
@@ -245,13 +249,13 @@ class TenantEncryptor(Encryptor):
     # ---- texts ------------------------------------------------------------------------------------------------
 
     def decrypt_text(self, text: str) -> str:
-        """With the sealed texts in it opened, as far as they are whole."""
+        """Decrypt the encrypted texts inside a text, except for truncated pieces."""
         return replace_encrypted_texts(
             text, self._decrypt_tokens, key=lambda token: token[:_TOKEN_PREFIX_CHARS]
         )
 
     def has_key_for(self, token: str) -> bool:
-        """Is the data key of a sealed text here? Of one that only looks sealed there is none."""
+        """Return whether the data key of a text's token is available. This is False for a malformed token."""
         try:
             return base64.urlsafe_b64decode(token[:8].ljust(8, "="))[:KEY_ID_BYTES] in self._keys
         except binascii.Error:
@@ -260,7 +264,7 @@ class TenantEncryptor(Encryptor):
     def _decrypt_tokens(self, tokens: Sequence[str]) -> str | None:
         if tokens[0].startswith(CLASSIFIED_TOKEN_PREFIX):
             return None
-        try:  # together: a piece may end in the middle of a character
+        try:  # join before decoding: a piece may end inside a character
             return b"".join([self._decrypt_bytes(token_bytes(each), b"text") for each in tokens]).decode(
                 "utf-8", "replace"
             )

@@ -1,5 +1,7 @@
-"""What the `bytes` of a message are: said by the types of its fields, and found by them wherever values are sealed, cut
-out or opened."""
+"""Type annotations that declare which `bytes` fields of a message hold user values.
+
+Code that encrypts, decrypts or offloads values uses these annotations to find them.
+"""
 
 from __future__ import annotations
 
@@ -16,26 +18,29 @@ _BIG: Final = "value of any size"
 _PLAIN: Final = "no value"
 
 Value = Annotated[bytes, _WHOLE]
-"""A value of a user, encoded by the codec of the language. It is sealed where those of its tenant are."""
+"""A user value, encoded with the language's codec. It is encrypted if its tenant has encryption at rest."""
 BigValue = Annotated[bytes, _BIG]
-"""One that an execution keeps: it may name payloads, and what is big in it becomes one."""
+"""A user value that an execution stores. It may refer to payloads, and its large parts become payloads."""
 Plain = Annotated[bytes, _PLAIN]
-"""What everybody may read who sees the message: definitions, hashes, records."""
+"""Bytes that anyone who sees the message may read, such as definitions, hashes and records."""
 
 ValueTransform = Callable[[bytes, bool], bytes]
-"""(a value, may it have any size?) -> what takes its place."""
+"""Takes a value and whether it is a `BigValue`, and returns its replacement."""
 ValueMapper = Callable[[Any, ValueTransform], Any]
 
 
 @cache
 def mapper_of(kind: Any) -> ValueMapper | None:
-    """Puts others in the place of all values in a thing of this type, in an order that stays the same. None: it never
-    has any. Raises TypeError, which names it, for a field of `bytes` that does not say what they are."""
+    """Return a function that replaces all user values in an object of this type, in a stable order.
+
+    Returns None if the type never holds user values. Raises TypeError, with the name of the field, if a `bytes` field
+    has none of the annotations.
+    """
     return _build_mapper(kind, getattr(kind, "__name__", str(kind)))
 
 
 def values_in(found: Any, mapper: ValueMapper) -> list[tuple[bytes, bool]]:
-    """The values in a thing, in the order of its mapper, each with whether it may have any size."""
+    """Return the user values in an object, in the mapper's order, each with whether it is a `BigValue`."""
     values: list[tuple[bytes, bool]] = []
 
     def collect(value: bytes, is_big: bool) -> bytes:
@@ -85,5 +90,5 @@ def _struct_mapper(fields: dict[str, ValueMapper]) -> ValueMapper:
 
 
 def _runtime_class(kind: Any) -> Any:
-    """What `type()` says of a thing of this type."""
+    """Return the class that `type()` gives for a value with this annotation."""
     return bytes if get_origin(kind) is Annotated else get_origin(kind) or kind

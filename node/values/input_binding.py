@@ -1,4 +1,4 @@
-"""Declared inputs of which some are references or sealed: checked by type, without reading them."""
+"""Type-checks declared inputs that are payload references or encrypted, without reading their values."""
 
 from __future__ import annotations
 
@@ -10,15 +10,18 @@ from node.values.references import fields_of, object_of
 
 
 class InputBinder(Protocol):
-    """Encoded inputs, checked and with their defaults. `unread`: encoded names of those that are only specimens."""
+    """Validates encoded inputs and returns them with their defaults applied.
+
+    `unread` has the encoded names of the inputs whose values are only placeholders of the right type.
+    """
 
     def __call__(self, given: bytes | None, unread: Collection[bytes] = (), /) -> bytes | None: ...
 
 
 def bind_opaque_inputs(bind: InputBinder, given: bytes | None) -> bytes | None:
-    """`bind(given)`, where each field of `given` that cannot be read here is seen as a small value of its type.
+    """Call `bind(given)` with a placeholder of the same type for each referenced or encrypted value.
 
-    Raises what `bind` raises, ReferenceInvalid.
+    The result has the original values again. Raises ReferenceInvalid, and any error that `bind` raises.
     """
     if given is None or not is_opaque(given):
         return bind(given)

@@ -1,4 +1,4 @@
-"""References as readers of JSON see them: `{"$payload": "<name>", "bytes": <size>}`."""
+"""The JSON form of payload references: `{"$payload": "<name>", "bytes": <size>}`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from node.values.references import REFERENCE_MARKER, PayloadReference, replace_r
 
 
 def to_json_reference(reference: PayloadReference) -> bytes:
-    """An encoded object that names the payload and tells its size."""
+    """Return an encoded object with the name and size of the payload."""
     return codec.encode({"$payload": reference.hash.hex(), "bytes": float(reference.size)})
 
 
@@ -17,10 +17,10 @@ _PREFIX: Final = to_json_reference(PayloadReference(bytes(32), 0, 0)).partition(
 
 
 def has_json_references(value: bytes) -> bool:
-    """Whether an encoded value has such an object in it."""
+    """Return whether an encoded value contains a reference in JSON form."""
     return _PREFIX in value
 
 
 def with_json_references(value: bytes) -> bytes:
-    """An encoded value with names in the place of references. Raises ReferenceInvalid."""
+    """Convert each reference in an encoded value to its JSON form. Raises ReferenceInvalid."""
     return replace_references(value, to_json_reference) if REFERENCE_MARKER in value else value

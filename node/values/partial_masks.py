@@ -1,6 +1,7 @@
 """Encrypts only the personal parts of a text, so that a masked reader still sees the rest.
 
-The result is an ordinary string with encrypted texts (sealed.py) in it. Readers decrypt or mask each of them in place.
+The result is an ordinary string with encrypted texts (`encrypted_format.py`) in it. Readers decrypt or mask each of
+them in place.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _STATUS_BY_CODE: Final = {
 
 
 class MaskableTextPart(NamedTuple):
-    """A part of a text. `sealer` encrypts it, and is None if the part has no personal data."""
+    """A part of a text. `encryptor` is None if the part has no personal data."""
 
     text: str
     encryptor: Encryptor | None = None

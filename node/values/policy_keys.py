@@ -1,8 +1,8 @@
-"""What the `key` expressions of policies give for one execution: computed once, when it is accepted.
+"""Evaluates the `key` expressions of policies, once for each execution, when it is accepted.
 
-The leader computes those of a start or a fork and sends them along. Those of a child are computed where the log is
-applied, by every replica: an expression sees `inputs`, `tenant` and `execution.id`, no clock and no time zones, whose
-rules are of the packages of each node, and does bounded work.
+The leader computes the keys of a start or a fork and includes them in the command. Every replica computes the keys of a
+child execution while it applies the log, so expressions must be deterministic and do bounded work. They see `inputs`,
+`tenant` and `execution.id`. They have no clock, and no time zones, whose rules depend on each node's packages.
 
 A key that reads `item` is computed by the runner that starts the loop, because the coordinator cannot read items.
 """
@@ -30,20 +30,23 @@ from node.values.encrypted_format import blank_opaque_values, is_opaque
 from node.values.references import ReferenceInvalid, fields_of, object_of
 
 KEYS_WORK_MAX: Final = 100_000
-"""`Scope.work_left` for all keys of an execution: some 0.1 s, and three times what inputs in the log can hold."""
+"""The work budget (`ExpressionScope.work_left`) for all keys of an execution.
+
+It allows about 0.1 s, and is three times as much as inputs in the log can hold.
+"""
 KEY_CHARS_MAX = 200
 ROUTING_KEY_PREFIX: Final = "#"
-"""Before the input that a release draws by, where that is asked for beside the keys of policies."""
+"""The prefix that distinguishes the input path of a canary release's routing key from policy key expressions."""
 
 
 class PolicyKeyInvalid(ValueError):
-    """An expression gives no key for these inputs; the text names it."""
+    """An expression yields no valid key for these inputs. The message names the expression."""
 
 
 def compute_policy_keys(
     expressions: Sequence[str], context: bytes | None, tenant: str, execution_id: str
 ) -> list[str]:
-    """The key of each expression. Raises KeyInvalid."""
+    """Return the key of each expression. Raises PolicyKeyInvalid."""
     inputs = codec.decode(context) if context is not None else {}
     scope = ExpressionScope({"inputs": inputs, "tenant": tenant, "execution": {"id": execution_id}})
     scope.work_left = KEYS_WORK_MAX
@@ -56,7 +59,7 @@ def compute_policy_keys(
 def compute_item_keys(
     expressions: Sequence[str], items: Sequence[bytes], inputs: Value, tenant: str, execution_id: str
 ) -> dict[str, list[str]]:
-    """Return the key of each of a `Spawn`'s items, by expression. Raises KeyInvalid, which quotes no value."""
+    """Return the key of each of a `Spawn`'s items, by expression. Raises PolicyKeyInvalid, which quotes no value."""
     keys: dict[str, list[str]] = {text: [] for text in expressions}
     names: dict[str, Value] = {"inputs": inputs, "tenant": tenant, "execution": {"id": execution_id}}
     for index, encoded in enumerate(items):
@@ -81,8 +84,10 @@ def masked_item_keys(
 
 
 def compute_routing_key(path: str, context: bytes | None) -> str:
-    """What encoded inputs have at `inputs.customer`. "" for what is no key, or is stored apart: a release refuses no
-    start."""
+    """Return the canary routing key at a path of the encoded inputs, such as `inputs.customer`.
+
+    Returns "" if the value is not a valid key or is offloaded, because a canary release never rejects a start.
+    """
     if context is None:
         return ""
     try:
@@ -95,7 +100,7 @@ def compute_routing_key(path: str, context: bytes | None) -> str:
 
 @lru_cache(maxsize=1024)
 def split_input_path(path: str) -> tuple[str, ...]:
-    """Of `inputs.order["shop-id"]`: order, shop-id."""
+    """Return the field names in a path: `inputs.order["shop-id"]` gives `order` and `shop-id`."""
     return tuple(re.findall(r'[^.\[\]"]+', path)[1:])
 
 
@@ -113,10 +118,10 @@ def _evaluate_key(text: str, scope: ExpressionScope) -> str:
             raise ExpressionError(f"a function in {text!r} is not for keys")
         value = compiled.evaluate(scope)
         key = "" if value is None or isinstance(value, dict | list) else text_of(value)
-        key.encode()  # raises for half a character, which no store takes
+        key.encode()  # raises for a lone surrogate, which cannot be stored
     except ExpressionError as error:
         raise PolicyKeyInvalid(f"policy key: {error}") from None
-    except Exception as error:  # every voter would meet it, and again after each restart
+    except Exception as error:  # otherwise every voter would hit it, again after each restart
         raise PolicyKeyInvalid(f"policy key {text!r} fails: {type(error).__name__}: {error}") from error
     if value is None or isinstance(value, dict | list):
         raise PolicyKeyInvalid(f"policy key {text!r} gives no text, number or truth value")
@@ -126,15 +131,18 @@ def _evaluate_key(text: str, scope: ExpressionScope) -> str:
 
 
 KEYS_NEEDED: Final = "keys_needed"
-"""Who sees sealed inputs only asks for the keys: of the sender of a start, or of a step that starts an execution."""
+"""The error code that requests precomputed keys, because the coordinator cannot read encrypted inputs.
+
+It goes to the sender of a start, or to the step that starts a child execution.
+"""
 
 
 KEY_FAILED: Final = "key_failed"
-"""The answer to a sender who has said that one of them gives none. Only that sender knows why."""
+"""The error code for a sender that reported a failing key expression. Only the sender knows the cause."""
 
 
 def failing_keys(error: RequestInvalid, context: bytes | None, tenant: str, execution_id: str) -> set[str]:
-    """For `has_failed`: those that were asked for, and give no key of these inputs with their defaults."""
+    """Return ids of the requested expressions that fail for these inputs and defaults, for `has_failed_key`."""
     failing = set()
     for text in missing_keys(error) or ():
         try:
@@ -147,13 +155,13 @@ def failing_keys(error: RequestInvalid, context: bytes | None, tenant: str, exec
 def has_failed_key(
     expressions: Sequence[str], failed: Sequence[str], inputs: bytes | None, bound: bytes | None
 ) -> bool:
-    """Has the sender of sealed inputs found that one of these gives no key, with the defaults that `bound` has?"""
+    """Return whether the sender reported that one of the expressions fails with the defaults in `bound`."""
     defaults = _defaults_in(bound, inputs)
     return any(_failure_id(text, defaults) in failed for text in expressions)
 
 
 def _failure_id(text: str, defaults: bytes) -> str:
-    """With the defaults of another version the same expression may give a key."""
+    """Identify a failure by expression and defaults, because another version's defaults may yield a key."""
     return f"{hashlib.sha256(defaults).hexdigest()[:16]} {text}"
 
 
@@ -165,8 +173,10 @@ def _defaults_in(bound: bytes | None, inputs: bytes | None) -> bytes:
 def require_supplied_keys(
     expressions: Sequence[str], given: Mapping[str, str], inputs: bytes | None, bound: bytes | None
 ) -> list[str]:
-    """What the sender of sealed inputs has computed. Raises RequestInvalid with the expressions that it did not know,
-    and the defaults that `inputs` lack and `bound` has."""
+    """Return the keys that the sender of encrypted inputs has computed.
+
+    If any is missing, raises RequestInvalid with the expressions and with the defaults that `bound` adds to `inputs`.
+    """
     if all(text in given for text in expressions):
         return [given[text] for text in expressions]
     defaults = _defaults_in(bound, inputs).hex()
@@ -177,12 +187,12 @@ def require_supplied_keys(
 
 
 def missing_keys(error: RequestInvalid) -> list[str] | None:
-    """The expressions that such an error asks for; None: it is another one."""
+    """Return the expressions that a KEYS_NEEDED error requests, or None for any other error."""
     return [problem.message for problem in error.problems] if error.detail_code == KEYS_NEEDED else None
 
 
 def defaults_needed(error: RequestInvalid) -> bytes:
-    """The encoded defaults that such an error has."""
+    """Return the encoded defaults in a KEYS_NEEDED error."""
     return bytes.fromhex(error.problems[0].path)
 
 
@@ -194,10 +204,12 @@ def compute_keys_or_shared(
     *,
     level: int | None = None,
 ) -> list[str]:
-    """As `keys_of`; where that fails all keys are "", one that such executions share: the strictest that there is.
+    """Compute the policy keys, or return "" for all of them if that fails.
 
-    Where the log is applied, `level` is that of the cluster: below 2 functions answer as release 0.1.0 does, and below
-    3 as 0.2.0. None: as this version does.
+    All such executions share the empty key, which is the strictest choice.
+
+    While the log is applied, `level` is the cluster feature level. Below 2, expression functions behave as in release
+    0.1.0, and below 3 as in 0.2.0. None selects the current behaviour.
     """
     token, token_0_2 = (
         emulate_release_0_1.set(level is not None and level < 2),

@@ -1,10 +1,12 @@
-"""What stands in the place of a value that was cut out: a msgpack extension of 48 bytes with its hash, size and kind.
+"""Payload references, and helpers that work on msgpack values without decoding them.
 
-A reference may stand wherever an encoded value may: alone, or inside of containers that were put together from encoded
-values (a loop's results, a signal's envelope). `find` and `replaced` walk the encoding; bytes that only look like a
-reference inside of a text are none. The hash is that of the payload's *manifest* (its tenant, size and chunks' hashes),
-so it proves every byte, and equal values of two tenants have two names. A payload holds a value without references:
-nesting ends at one level.
+A reference replaces a value that was offloaded to the payload store. It is a 48-byte msgpack extension with the value's
+hash, size and type. It may appear wherever an encoded value may: alone, or inside a container built from encoded
+values, such as a loop's results or a signal's envelope. `find_references` and `replace_references` walk the encoding,
+so they ignore bytes inside a string that only look like a reference.
+
+The hash is that of the payload's *manifest* (tenant, size and chunk hashes). It therefore verifies every byte, and
+equal values of two tenants have different names. A payload never contains references, so nesting ends at one level.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from node.language.values import Bytes
 
 CHUNK_BYTES: Final = 1024 * 1024
 VALUE_INLINE_MAX: Final = 32 * 1024
-"""A bigger encoded value is cut out of the log."""
+"""A larger encoded value goes to the payload store instead of the log."""
 PAYLOAD_BYTES_MAX: Final = 64 * 1024 * 1024
 HASH_BYTES: Final = 32
 
@@ -32,46 +34,46 @@ _CODE: Final = 20
 _MAGIC: Final = b"\x7fTNP"
 _BODY: Final = struct.Struct(">4s32sQB")
 REFERENCE_MARKER: Final = bytes((0xC7, _BODY.size, _CODE)) + _MAGIC
-"""Begins every reference. Bytes without it hold none: the quick look."""
+"""The prefix of every reference. A search for it quickly rules out values without references."""
 REFERENCE_MARKER_BYTE: Final = REFERENCE_MARKER[0]
-"""For what each task does: in a small value a byte is looked for ten times as fast as bytes are."""
+"""The first byte of the marker, for hot paths. In a short value, a search for one byte is ten times faster."""
 REFERENCE_BYTES: Final = 3 + _BODY.size
 
 _JSON_KEY: Final = b"\xa8$payload\xd9\x40"
 _JSON_PREFIX: Final = b"\x81" + _JSON_KEY
-"""How `{"$payload": "<64 hex digits>"}` begins when it is encoded."""
+"""The start of an encoded `{"$payload": "<64 hex digits>"}`."""
 _MANIFEST_MAGIC: Final = b"TNM1"
 _TENANT_MAGIC: Final = b"TNM2"
-"""Then the tenant follows, with its length in two bytes; then what is behind the other one."""
+"""Starts a manifest with a tenant: a two-byte length, the tenant, and then the same fields as in TNM1."""
 
 
 class ReferenceInvalid(ValueError):
-    """Bytes are not an encoded value, or not a manifest."""
+    """The bytes are not a valid encoded value or manifest."""
 
 
 class PayloadReference(NamedTuple):
-    """A payload by name: the hash of its manifest, and what can be told of the value without reading it."""
+    """Identifies a payload by the hash of its manifest, and gives the size and type of its value."""
 
     hash: bytes
     size: int  # bytes of the encoded value
-    head: int  # its first byte, which tells its type
+    head: int  # first byte of the value, which gives its type
 
     def encoded(self) -> bytes:
-        """As an encoded value."""
+        """Return the reference as an encoded value."""
         return REFERENCE_MARKER[:3] + _BODY.pack(_MAGIC, self.hash, self.size, self.head)
 
 
 class PayloadManifest(NamedTuple):
-    """The chunks of a payload in order, all of CHUNK_BYTES but the last."""
+    """Lists the chunks of a payload in order. All but the last are CHUNK_BYTES long."""
 
     size: int
     head: int  # first byte of the value
     chunks: tuple[bytes, ...]
-    tenant: str = DEFAULT_TENANT  # whose it is
+    tenant: str = DEFAULT_TENANT  # the owner
 
     @property
     def problem(self) -> str:
-        """Why there can be no such payload; "" if there can. One from outside is asked before anything else of it."""
+        """The reason why the manifest is invalid, or "". Check this before any other use of an untrusted manifest."""
         if self.size < 1 or len(self.chunks) != count_chunks(self.size):
             return f"a manifest of {self.size} bytes names {len(self.chunks)} chunks"
         if not 0 <= self.head <= 0xFF or any(len(chunk) != HASH_BYTES for chunk in self.chunks):
@@ -81,7 +83,7 @@ class PayloadManifest(NamedTuple):
         return ""
 
     def encoded(self) -> bytes:
-        """As stored; its SHA-256 is the payload's name."""
+        """Return the stored form, whose SHA-256 is the name of the payload."""
         magic = _MANIFEST_MAGIC
         if self.tenant != DEFAULT_TENANT:
             tenant = self.tenant.encode()
@@ -90,12 +92,12 @@ class PayloadManifest(NamedTuple):
 
     @property
     def reference(self) -> PayloadReference:
-        """The payload's name."""
+        """The reference to this payload."""
         return PayloadReference(hashlib.sha256(self.encoded()).digest(), self.size, self.head)
 
 
 def decode_manifest(data: bytes) -> PayloadManifest:
-    """Raises ReferenceInvalid."""
+    """Decode a stored manifest. Raises ReferenceInvalid."""
     magic, at = data[:4], 4
     tenant = DEFAULT_TENANT
     if magic == _TENANT_MAGIC:
@@ -116,23 +118,23 @@ def decode_manifest(data: bytes) -> PayloadManifest:
 
 
 def count_chunks(size: int) -> int:
-    """How many chunks a payload of `size` bytes has."""
+    """Return the number of chunks in a payload of `size` bytes."""
     return -(-size // CHUNK_BYTES)
 
 
 def object_path(objects: Path, digest: bytes) -> Path:
-    """Where an object lies below `<directory>/objects`."""
+    """Return the path of an object below `<directory>/objects`."""
     name = digest.hex()
     return objects / name[:2] / name
 
 
 def split_hashes(joined: bytes) -> tuple[bytes, ...]:
-    """Hashes that stand one after the other."""
+    """Split concatenated hashes."""
     return tuple(joined[at : at + HASH_BYTES] for at in range(0, len(joined), HASH_BYTES))
 
 
 def manifest_of(pieces: Iterable[bytes], tenant: str = DEFAULT_TENANT) -> PayloadManifest:
-    """Of a tenant's value given as its chunks: each CHUNK_BYTES long, the last one shorter or as long."""
+    """Build the manifest of a value from its chunks. Each is CHUNK_BYTES long, but the last may be shorter."""
     size = head = 0
     chunks: list[bytes] = []
     for piece in pieces:
@@ -144,16 +146,17 @@ def manifest_of(pieces: Iterable[bytes], tenant: str = DEFAULT_TENANT) -> Payloa
 
 
 def reference_of(data: bytes) -> PayloadReference | None:
-    """The reference that this encoded value is, None if it is another value."""
+    """Decode a reference, or return None if the encoded value is not one."""
     if len(data) != REFERENCE_BYTES or not data.startswith(REFERENCE_MARKER):
         return None
     return _reference_at(data, 0)
 
 
 def find_references(data: bytes) -> list[PayloadReference]:
-    """The references in an encoded value, each once. Costs one search for MARK when there are none.
+    """Return the distinct references in an encoded value.
 
-    Raises ReferenceInvalid for bytes that hold MARK and are not an encoded value.
+    Without references, this costs one search for REFERENCE_MARKER. Raises ReferenceInvalid if the bytes contain the
+    marker but are not an encoded value.
     """
     if REFERENCE_MARKER not in data:
         return []
@@ -165,7 +168,7 @@ def find_references(data: bytes) -> list[PayloadReference]:
 
 
 def replace_references(data: bytes, by: Callable[[PayloadReference], bytes]) -> bytes:
-    """The encoded value with something else in the place of each reference. Raises ReferenceInvalid."""
+    """Replace each reference in an encoded value with `by(reference)`. Raises ReferenceInvalid."""
     if REFERENCE_MARKER not in data:
         return data
     parts: list[bytes] = []
@@ -179,7 +182,7 @@ def replace_references(data: bytes, by: Callable[[PayloadReference], bytes]) -> 
 
 
 def find_json_references(data: bytes) -> list[bytes]:
-    """Hashes that an encoded value names as `{"$payload": "<hex>"}`."""
+    """Return the hashes of all `{"$payload": "<hex>"}` objects in an encoded value."""
     found: dict[bytes, None] = {}
     if _JSON_PREFIX in data:
         for at, _ in elements(data):
@@ -190,7 +193,7 @@ def find_json_references(data: bytes) -> list[bytes]:
 
 
 def resolve_json_references(data: bytes, known: dict[bytes, PayloadReference]) -> bytes:
-    """The encoded value with a reference in the place of each `{"$payload": …}` that `named_in_json` found."""
+    """Replace each `{"$payload": …}` object that `find_json_references` found with its reference in `known`."""
     parts: list[bytes] = []
     last = 0
     for at, _ in elements(data):
@@ -219,9 +222,9 @@ def _reference_at(data: bytes, at: int) -> PayloadReference:
 
 
 def fields_of(data: bytes) -> list[tuple[bytes, bytes]] | None:
-    """(encoded key, encoded value) of an encoded object, None if it is no object. Raises ReferenceInvalid."""
+    """Return the encoded (key, value) pairs of an object, or None for other types. Raises ReferenceInvalid."""
     if not data or not (0x80 <= data[0] < 0x90 or data[0] in (0xDE, 0xDF)):
-        list(_spans(data, 0, len(data), 1))  # raises for what is no value at all
+        list(_spans(data, 0, len(data), 1))  # raises if the value is malformed
         return None
     size, children = _head(data, 0)
     spans = list(_spans(data, size, len(data), children))
@@ -232,7 +235,7 @@ def fields_of(data: bytes) -> list[tuple[bytes, bytes]] | None:
 
 
 def is_object(data: bytes | None) -> bool:
-    """False for what is no encoded value at all, too: for bytes as a runner has sent them."""
+    """Return whether the bytes are a well-formed encoded object. Safe for unchecked bytes from a runner."""
     try:
         return data is not None and fields_of(data) is not None
     except ReferenceInvalid:
@@ -240,7 +243,7 @@ def is_object(data: bytes | None) -> bool:
 
 
 def items_of(data: bytes) -> list[bytes] | None:
-    """The encoded elements of an encoded array, None if it is none. Raises ReferenceInvalid."""
+    """Return the encoded elements of an array, or None for other types. Raises ReferenceInvalid."""
     if not data:
         raise ReferenceInvalid("no value at all")
     first = data[0]
@@ -251,7 +254,7 @@ def items_of(data: bytes) -> list[bytes] | None:
 
 
 def array_of(encoded: list[bytes]) -> bytes:
-    """A msgpack array of values that are encoded already."""
+    """Build a msgpack array from encoded values."""
     count = len(encoded)
     if count < 16:
         header = bytes((0x90 | count,))
@@ -263,7 +266,7 @@ def array_of(encoded: list[bytes]) -> bytes:
 
 
 def object_of(fields: list[tuple[bytes, bytes]]) -> bytes:
-    """The other way."""
+    """Build a msgpack map from encoded (key, value) pairs."""
     count = len(fields)
     if count < 16:
         head = bytes((0x80 | count,))
@@ -275,14 +278,14 @@ def object_of(fields: list[tuple[bytes, bytes]]) -> bytes:
 
 
 def text_of_element(element: bytes) -> str | None:
-    """The text that an encoded element is, None for any other."""
+    """Decode an encoded string, or return None for other types."""
     first = element[0]
     head = 1 if 0xA0 <= first < 0xC0 else {0xD9: 2, 0xDA: 3, 0xDB: 5}.get(first)
     return None if head is None else element[head:].decode("utf-8", "replace")
 
 
 def text_element(text: str) -> bytes:
-    """A text as an element."""
+    """Encode a string as a msgpack element."""
     data = text.encode("utf-8", "replace")
     return b"\xdb" + len(data).to_bytes(4, "big") + data
 
@@ -291,12 +294,12 @@ _FILE: Final = codec.encode(Bytes(b""))
 
 
 def type_byte_of(value: bytes) -> int:
-    """The byte by which `specimen` knows the type of this value."""
+    """Return the byte that identifies the type of this value to `placeholder_of_type`."""
     return 0xCB if codec.extension_type_of(value) == codec.BIG_INT else value[0]
 
 
 def placeholder_of_type(head: int) -> bytes:
-    """The smallest encoded value of the type that this first byte begins."""
+    """Return an empty or zero encoded value of the type that the first byte `head` indicates."""
     if 0xA0 <= head < 0xC0 or head in (0xD9, 0xDA, 0xDB):
         return b"\xa0"
     if 0x90 <= head < 0xA0 or head in (0xDC, 0xDD):
@@ -311,7 +314,7 @@ def placeholder_of_type(head: int) -> bytes:
 
 
 def _spans(data: bytes, at: int, end: int, count: int) -> Iterator[tuple[int, int]]:
-    """(start, end) of `count` whole values from `at` on, which must end at `end`."""
+    """Yield the (start, end) offsets of `count` complete values, which must exactly fill `data[at:end]`."""
     begin, size = at, max(end - at, 1)
     reader = Unpacker(read_size=size, max_buffer_size=size)
     reader.feed(memoryview(data)[at:end])
@@ -328,8 +331,10 @@ def _spans(data: bytes, at: int, end: int, count: int) -> Iterator[tuple[int, in
 
 
 def elements(data: bytes) -> Iterator[tuple[int, int]]:
-    """(start, end) of every element: of a container's head, and of each value that is none. Does not look into
-    extensions: nothing puts references there."""
+    """Yield the (start, end) offsets of every container header and every scalar.
+
+    The contents of extensions are skipped, because they never hold references.
+    """
     at, total = 0, len(data)
     left = 1
     while left:
@@ -350,13 +355,14 @@ _FIXED: Final = {
     0xC0: 1, 0xC2: 1, 0xC3: 1, 0xCA: 5, 0xCB: 9, 0xCC: 2, 0xCD: 3, 0xCE: 5, 0xCF: 9, 0xD0: 2, 0xD1: 3, 0xD2: 5,
     0xD3: 9, 0xD4: 3, 0xD5: 4, 0xD6: 6, 0xD7: 10, 0xD8: 18,
 }  # fmt: skip
-_SIZED: Final = {0xC4: 1, 0xC5: 2, 0xC6: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4}  # bin and str: bytes of their length
+# bin and str: width of the length field
+_SIZED: Final = {0xC4: 1, 0xC5: 2, 0xC6: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4}
 _EXT: Final = {0xC7: 1, 0xC8: 2, 0xC9: 4}
 _CONTAINERS: Final = {0xDC: (2, 1), 0xDD: (4, 1), 0xDE: (2, 2), 0xDF: (4, 2)}
 
 
 def _head(data: bytes, at: int) -> tuple[int, int]:
-    """(bytes of the element at `at` without its children, how many elements follow as its children)"""
+    """Return the size of the element at `at` without its children, and the number of its children."""
     first = data[at]
     if first < 0x80 or first >= 0xE0:
         return 1, 0

@@ -1,8 +1,9 @@
-"""The runner's side: references in a task become values before it runs, big results become references after it.
+"""Resolves payload references before a runner runs a task, and offloads large results afterwards.
 
-Both go through files that the node and its runners share, so that the bytes never pass through the node: it has
-fetched the objects that a task names before the runner gets it, and stores what lies in the outbox before it passes a
-result on. A runner behind a wall sees no such files, and asks (node/worker/walls/values.py).
+Both directions use files that the node shares with its runners, so the bytes never pass through the node. The node
+fetches the objects that a task refers to before the runner gets the task, and stores the files in the outbox before it
+forwards a result. A sandboxed runner cannot see these files and sends requests instead
+(`node/worker/sandbox/payload_server.py`).
 """
 
 from __future__ import annotations
@@ -39,22 +40,22 @@ _INPUTS: Final = b"\xa6inputs"
 
 
 class PayloadLost(Exception):
-    """A value that was cut out cannot be read here."""
+    """An offloaded value cannot be read on this node."""
 
 
 class PayloadExchange(ABC):
-    """Methods block, and may be called by several threads."""
+    """Reads and writes payloads for a runner. The methods block, and are thread-safe."""
 
     @abstractmethod
     def read_object(self, digest: bytes) -> bytes:
-        """A manifest or a chunk, by its hash. Raises PayloadLost."""
+        """Return the manifest or chunk with this hash. Raises PayloadLost."""
 
     @abstractmethod
     def write_to_outbox(self, value: bytes, reference: PayloadReference) -> None:
-        """When it returns the value is in the outbox. Raises OSError."""
+        """Write the value to the outbox, and return once it is there. Raises OSError."""
 
     def resolve_references(self, task: Task) -> Task:
-        """With values in the place of references. Raises PayloadLost."""
+        """Return the task with each reference replaced by its value. Raises PayloadLost."""
         values = [*task.inputs.values(), task.context, task.item, task.resume]
         if not any(REFERENCE_MARKER in value for value in values if value is not None):
             return task
@@ -74,9 +75,11 @@ class PayloadExchange(ABC):
         return from_store(b"".join(self.read_object(digest) for digest in manifest.chunks))
 
     def offload(self, result: SegmentResult, tenant: str) -> SegmentResult:
-        """With references in the place of big outputs, whose bytes are in the outbox, of a loop's big items, of what
-        a question shows, and of the big inputs that a step gives to another execution: payloads of this tenant. Raises
-        OSError."""
+        """Write the large values of a result to the outbox, and return the result with references to them.
+
+        This covers outputs, loop items, the values that an approval shows, and the inputs of a child execution. The
+        payloads belong to `tenant`. Raises OSError.
+        """
         wait = result.wait
         if wait is not None and wait.kind == "child" and wait.data and len(wait.data) > VALUE_INLINE_MAX:
             result = replace(result, wait=replace(wait, data=self._offload_inputs(wait.data, tenant)))
@@ -99,7 +102,7 @@ class PayloadExchange(ABC):
         )
 
     def _offload_largest(self, values: list[bytes], tenant: str) -> list[bytes]:
-        """The biggest become references until the rest fits."""
+        """Offload the largest values until the rest fits inline."""
         values = list(values)
         for index in sorted(range(len(values)), key=lambda place: -len(values[place])):
             if sum(map(len, values)) <= VALUE_INLINE_MAX:
@@ -108,7 +111,7 @@ class PayloadExchange(ABC):
         return values
 
     def _offload_inputs(self, request: bytes, tenant: str) -> bytes:
-        """What a `sub_workflow` step asks for, with references in the place of its big inputs."""
+        """Return the request of a `sub_workflow` step with its large inputs replaced by references."""
         fields = fields_of(request) or []
         for index, (key, inputs) in enumerate(fields):
             if key == _INPUTS:
@@ -116,7 +119,7 @@ class PayloadExchange(ABC):
         return object_of(fields)
 
     def _offload_fields(self, value: bytes, tenant: str) -> bytes:
-        """An object with references in the place of its big fields."""
+        """Return an encoded object with its large fields replaced by references."""
         fields = fields_of(value) if len(value) > VALUE_INLINE_MAX else None
         if fields is None:
             return value
@@ -136,7 +139,7 @@ class PayloadExchange(ABC):
 
 
 class RunnerPayloads(PayloadExchange):
-    """In the directory of the payload store."""
+    """Reads and writes payloads directly in the directory of the payload store."""
 
     def __init__(self, directory: Path) -> None:
         self._objects = directory / "objects"
@@ -150,7 +153,7 @@ class RunnerPayloads(PayloadExchange):
             raise PayloadLost(f"a piece of a big value cannot be read: {error}") from error
         if hashlib.sha256(data).digest() != digest:
             with contextlib.suppress(OSError):
-                path.unlink()  # the node fetches it anew for the next attempt
+                path.unlink()  # the node fetches it again for the next attempt
             raise PayloadLost(f"a piece of a big value was damaged on the disk of this node ({digest.hex()})")
         return data
 
@@ -165,7 +168,7 @@ class RunnerPayloads(PayloadExchange):
 
 
 def task_payload_hashes(task: Task) -> list[bytes]:
-    """By their hashes. Where something is no value, its runner will find that out and say so."""
+    """Return the hashes of the payloads that a task refers to. Malformed values are left to the runner."""
     found: dict[bytes, None] = {}
     for value in (*task.inputs.values(), task.context, task.item, task.resume):
         if value is not None and REFERENCE_MARKER_BYTE in value and REFERENCE_MARKER in value:
@@ -175,5 +178,5 @@ def task_payload_hashes(task: Task) -> list[bytes]:
 
 
 def outbox_path(outbox: Path, digest: bytes) -> Path:
-    """Where a runner leaves a value for its node."""
+    """Return the path at which a runner hands a value over to its node."""
     return outbox / digest.hex()

@@ -1,13 +1,14 @@
-"""Addresses by which somebody without a login sends one signal to one execution. Pure.
+"""Creates and verifies signed links: URLs that send one signal to one execution without a login. No I/O.
 
     https://flows.example.org/v1/links/00019b…/paid/8c41…
 
-The last part is the right to do so: an HMAC that nobody makes without a key. The cluster has one that only nodes know;
-a runner gets the one that follows from it for the execution whose steps it runs.
+The last segment authorizes the request. It is an HMAC, which cannot be made without a key. Only nodes know the
+cluster's key. A runner gets a key derived from it for the execution whose steps it runs.
 
     https://flows.example.org/v1/links/00019b…/boss/kq9hbm5A….8c41…
 
-Before a point it says what else the HMAC vouches for: whom it was sent to, and which question of a step it is for.
+The optional part before the dot holds claims that the HMAC also covers: the recipient of the link, and which of a
+step's approval requests it is for.
 """
 
 from __future__ import annotations
@@ -26,18 +27,18 @@ _TOKEN_BYTES: Final = 16
 
 
 class LinkClaims(Struct, frozen=True, omit_defaults=True):
-    """What an address holds beside its name. It stands in mails for months: no field is renamed."""
+    """The signed data of a link, besides its name. Links stay in emails for months, so never rename a field."""
 
     to: str = ""
-    """Whom it was sent to."""
+    """The recipient of the link."""
     path: tuple[int, ...] | None = None
-    """The name is the id of an approval, and this the loop path of its question. None: the name is a signal's."""
+    """The loop path of the approval request, if the link's name is an approval step id. None for a signal name."""
     round: tuple[str, tuple[int, ...]] | None = None
     """The step id and loop path that receive the signal, if it belongs to a plain approval in a loop."""
 
     @property
     def subject(self) -> str:
-        """Who uses the address, for results, the history and the audit log."""
+        """The identity of the link's user, as shown in results, the history and the audit log."""
         return f"link ({self.to})" if self.to else "link"
 
 
@@ -46,14 +47,14 @@ _decode_claims: Final = msgspec.msgpack.Decoder(LinkClaims).decode
 
 
 class LinkSigner(Struct, frozen=True, array_like=True):
-    """Those of one execution. Whoever has it can make all of them."""
+    """Creates the signed links of one execution. Anyone who has this object can create all of them."""
 
-    base: str  # how the node is called from outside, `https://flows.example.org`
+    base: str  # the node's public URL, such as `https://flows.example.org`
     execution_id: str
     key: bytes
 
     def url(self, name: str, bound: LinkClaims = NO_CLAIMS) -> str:
-        """Raises UnicodeEncodeError for half a character."""
+        """Return the signed link for `name`. Raises UnicodeEncodeError for a lone surrogate."""
         encoded_claims = (
             b"" if bound == NO_CLAIMS else base64.urlsafe_b64encode(msgspec.msgpack.encode(bound))
         )
@@ -62,13 +63,15 @@ class LinkSigner(Struct, frozen=True, array_like=True):
 
 
 def link_signer_for(key: bytes, base: str, execution_id: str) -> LinkSigner:
-    """`key`: the cluster's."""
+    """Return the link signer of an execution, given the cluster's `key`."""
     return LinkSigner(base, execution_id, _derive_execution_key(key, execution_id))
 
 
 def verify_link_token(key: bytes, execution_id: str, name: str, token: str) -> LinkClaims | None:
-    """What a token holds that was made with the cluster's key, for this name; None for any other. Takes as long
-    whatever is wrong."""
+    """Return the claims of a token, or None if it was not signed for this execution and name.
+
+    `key` is the cluster's key. The comparison takes constant time.
+    """
     encoded_claims = token.rpartition(".")[0]
     expected = _token(_derive_execution_key(key, execution_id), name, encoded_claims)
     if not hmac.compare_digest(expected.encode("utf-8", "replace"), token.encode("utf-8", "replace")):
@@ -81,11 +84,10 @@ def _derive_execution_key(key: bytes, execution_id: str) -> bytes:
 
 
 def _token(key: bytes, name: str, encoded_claims: str) -> str:
-    """It ends in hexadecimal: programs that find addresses in texts leave out signs at their ends."""
+    """Sign a token. It ends in hex digits, because programs that detect URLs drop trailing punctuation."""
     signed = name.encode("utf-8", "replace")
     if encoded_claims:
-        signed += b"\xff" + encoded_claims.encode(
-            "utf-8", "replace"
-        )  # no text has this byte, so no name ends like this
+        # 0xFF is not valid UTF-8, so no name can end like this
+        signed += b"\xff" + encoded_claims.encode("utf-8", "replace")
     signature = hmac.digest(key, signed, "sha256")[:_TOKEN_BYTES].hex()
     return f"{encoded_claims}.{signature}" if encoded_claims else signature

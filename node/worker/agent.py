@@ -1,14 +1,15 @@
-"""A node's worker as leaders see it: takes tasks, keeps reports until they have taken effect, knows when it is alone.
+"""The worker's side of the task protocol: accepts tasks, reports outcomes, and tracks the lease.
 
-On every node, with or without runners. It follows the highest term that it has heard of:
+Every node has an agent, even if it has no runners. The agent follows the leader with the highest term that it has seen:
 
-    Lead ──► Report (all that runs, all that ended and was not taken), then the outcomes themselves
-    Tasks ──► the pool ──► Outcomes, numbered, kept until OutcomesTaken; a new leader gets them again
+    Lead ──► Report (running attempts, and ended ones that are unacknowledged), then the outcomes
+    Tasks ──► the pool ──► Outcomes, numbered, retained until `OutcomesTaken`, resent to a new leader
 
-The lease: a heartbeat leaves every `heartbeat_s` and is answered only after a majority of the voters confirmed the
-leader. When the last one that was answered is `lease_s` old, counted from when it was *sent*, another leader may soon
-give this node up for lost: running writes are stopped, and reported as lost to whoever leads next. Pure and read steps
-go on. In a cluster over regions the leader's answer makes the lease longer (node/coordinator/leader/leases.py).
+The agent sends a heartbeat every `heartbeat_s`. The leader acknowledges it only after a majority of the voters has
+confirmed its leadership. The lease expires `lease_s` after the last acknowledged heartbeat was *sent*. Another leader
+may then soon declare this node lost, so running writes are stopped and reported as lost to the next leader. Pure and
+read steps continue. In a multi-region cluster, the acknowledgement extends the lease
+(node/coordinator/leader/workers/leases.py).
 """
 
 from __future__ import annotations
@@ -56,16 +57,18 @@ from node.worker.task_protocol import (
 log = logging.getLogger("thaiyyal.worker")
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_OVERHEAD: Final = 200  # bytes of an outcome beside its result
+_OVERHEAD: Final = 200  # bytes per outcome, excluding its result
 OUTCOMES_PER_FRAME_MAX: Final = 4096
 lease_extension_s_max: Final = 10.0
-"""By which a leader may lengthen a lease; more counts as nothing."""
-_BEAT_TOLERANCE_S: Final = 0.01  # a heartbeat leaves a little before or after its beat
+"""The longest lease extension that a leader may grant. A longer one is ignored."""
+_BEAT_TOLERANCE_S: Final = 0.01  # A heartbeat can be slightly early or late.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentSettings:
-    """Times of a worker. Those of the leader (node/coordinator/leader/remote.py) are set to match."""
+    """Timing settings of a worker. They match those of the leader
+    (node/coordinator/leader/workers/remote_workers.py).
+    """
 
     heartbeat_s: float = 0.5
     """Interval between a worker's heartbeats. It is a third of the lease, so two heartbeats may be lost."""
@@ -83,25 +86,25 @@ class AgentSettings:
 
 
 class TaskPool(Protocol):
-    """What runs tasks: a WorkerPool."""
+    """The methods of `WorkerPool` that the agent uses to run tasks."""
 
     @property
     def credits_max(self) -> int:
-        """How many tasks it takes at once."""
+        """The number of tasks that the pool accepts at once."""
         ...
 
     def submit(self, frames: Sequence[TaskFrame]) -> None:
-        """Run these. Raises Overloaded, with none of them taken."""
+        """Run the tasks. Raises `Overloaded`, in which case none of them is accepted."""
         ...
 
     def cancel(
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
     ) -> None:
-        """Stop this one; `gently`: only if it lets itself be stopped."""
+        """Stop an attempt. With `gently`, it is stopped only if it cooperates."""
         ...
 
     def lose_writes(self, code: LostCode, reason: str) -> int:
-        """Stop all that may write."""
+        """Stop all tasks that may write, and return their number."""
         ...
 
     def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None:
@@ -109,21 +112,21 @@ class TaskPool(Protocol):
         ...
 
     def give_up(self, keys: Sequence[TaskKey]) -> None:
-        """Stop these, and harm no other task for it."""
+        """Stop these tasks without harming any other task."""
         ...
 
     def running(self) -> list[TaskKey]:
-        """What it has."""
+        """Return the keys of all tasks in the pool."""
         ...
 
 
 def key_of_outcome(outcome: TaskOutcome) -> TaskKey:
-    """The attempt that it is about."""
+    """Return the key of the attempt that the outcome belongs to."""
     return (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
 
 
 class WorkerAgent:
-    """Owner of what this node owes to leaders. Everything on one event loop."""
+    """Follows the leader and retains outcomes until they are acknowledged. Runs on one event loop."""
 
     def __init__(
         self,
@@ -139,11 +142,17 @@ class WorkerAgent:
         clock: Callable[[], float] | None = None,
         rng: random.Random | None = None,
     ) -> None:
-        """`on_leader(leader_id, term)`: by its own word; `on_time`: cluster time, and its age at most; `on_level`:
-        the cluster's feature level, when it is above what this node speaks: its leader is not followed; `on_vault`:
-        see `session.Tasks`, before its tasks reach the pool; `on_vault_meanwhile`: the same with each answer to a
-        heartbeat. None may raise. `clock`: of the lease, which ends also while the machine sleeps; the loop's time
-        when left out."""
+        """Register the agent with `port`. None of the callbacks may raise.
+
+        - `on_leader(leader_id, term)` is called when a new leader announces itself.
+        - `on_time` receives the cluster time and an upper bound on its age.
+        - `on_level` receives the cluster feature level if it is higher than this node supports. That leader is not
+          followed.
+        - `on_vault` receives the `vault` field of a `Tasks` message, before the tasks reach the pool.
+        - `on_vault_meanwhile` receives the same field from each heartbeat acknowledgement.
+        - `clock` measures the lease, which must also expire while the machine is suspended. It defaults to the event
+          loop's time.
+        """
         self._port = port
         self._info = info
         self._settings = settings or AgentSettings()
@@ -152,7 +161,7 @@ class WorkerAgent:
         self._on_level = on_level
         self._on_vault = on_vault
         self._on_vault_meanwhile = on_vault_meanwhile
-        self._vault_term = 0  # a leader's 0 is told once
+        self._vault_term = 0  # A `vault` of 0 is passed on once per term.
         self._loop = asyncio.get_running_loop()
         self._clock = clock or self._loop.time
         self._pool: TaskPool | None = None
@@ -164,33 +173,31 @@ class WorkerAgent:
         self.session: Final = f"{rng.getrandbits(64):016x}"
         self.term = 0
         self.leader_id: str | None = None
-        self.cluster_level = 1  # the highest that a leader has told
+        self.cluster_level = 1  # the highest feature level that a leader has announced
         self._epoch = 0
         self._accepted = False
         self._welcomed = False  # in this epoch
-        self._reported = False  # the report of this epoch is under way
+        self._reported = False  # The report of this epoch has been sent.
         self._unacked: dict[int, list[TaskOutcome]] = {}
-        self._sent_at: dict[int, float] = {}  # of those that were sent in this epoch
-        self._returned: dict[TaskKey, int] = {}  # not started, not taken yet -> number of its batch
-        self._sent_batches: set[int] = (
-            set()
-        )  # of the batches that are not taken: those that some leader may have got
-        self._next_number = (
-            rng.getrandbits(48) << 12
-        )  # a receipt for an earlier session's batch must fit none of ours
-        self._confirmed_at = float("-inf")  # when the newest heartbeat that was answered was sent
-        self._lease_s = self._settings.lease_s  # as that answer has granted it
+        self._sent_at: dict[int, float] = {}  # for the batches sent in this epoch
+        # Maps each task that was returned unstarted to its unacknowledged batch.
+        self._returned: dict[TaskKey, int] = {}
+        self._sent_batches: set[int] = set()  # Unacknowledged batches that some leader may have received.
+        # An acknowledgement meant for an earlier session must not match any of our batches.
+        self._next_number = rng.getrandbits(48) << 12
+        self._confirmed_at = float("-inf")  # send time of the latest acknowledged heartbeat
+        self._lease_s = self._settings.lease_s  # as granted by that acknowledgement
         self._had_grace = False
-        self._is_idle = False  # by the last answer
+        self._is_idle = False  # according to the last acknowledgement
         self._lease: asyncio.TimerHandle | None = None
         self._beat: asyncio.TimerHandle | None = None
         self._all_acknowledged = asyncio.Event()
         self._all_acknowledged.set()
         self._closed = False
         self.welcome: Final = asyncio.Event()
-        """Set once the cluster has what this node says of itself."""
+        """Set once the cluster has recorded this node's `WorkerInfo`."""
         self.on_misplaced: Callable[[str], None] | None = None
-        """With the leader's reason, when the cluster does not have this node where it says to stand."""
+        """Called with the leader's reason if the node's declared location differs from the cluster's record."""
         self.refused_total = 0
         self.writes_stopped_total = 0
         port.serve_agent(self)
@@ -198,38 +205,40 @@ class WorkerAgent:
     # ---- the pool ---------------------------------------------------------------------------------------------
 
     def set_pool(self, pool: TaskPool | None, busy: Callable[[], float] | None = None) -> None:
-        """From here on tasks run there. None: this node runs none. `busy`: how many of its runners are."""
+        """Set the pool that runs tasks, or None to run none. `busy` returns the number of busy runners."""
         self._pool = pool
         self._busy = busy
         self._send_heartbeat()
 
     def set_slots(self, slots: int) -> None:
-        """There are so many runners from now on."""
+        """Report a new number of runners to the leader."""
         self._info = replace(self._info, slots=slots)
         self._send_heartbeat()
 
     def set_capabilities(self, capabilities: WorkerCapabilities) -> None:
-        """Before `use`: a leader that has had a report gets another."""
+        """Set the node's capabilities, and report again if a report was already sent. Call before `set_pool`."""
         self._info = replace(self._info, means=capabilities)
         if self._reported:
             self._report()
 
     def set_api_address(self, address: str) -> None:
-        """Before gossip runs: leaders are told with the first report."""
+        """Set the API address that leaders receive in the first report. Call before gossip starts."""
         self._info = replace(self._info, api_address=address)
 
     def drain(self, within_s: float | None = None) -> None:
-        """Take no more tasks; what runs may end, `within_s` if that is given: leaders see to what will not. There is no
-        way back but a restart."""
+        """Stop accepting tasks, and let the running ones finish. Only a restart undoes this.
+
+        If `within_s` is given, the leader deals with the tasks that will not finish in that time.
+        """
         self._draining = True
         if within_s is not None:
             self._drain_deadline = self._clock() + within_s
         self._send_heartbeat()
 
     def suspend(self) -> list[TaskKey]:
-        """Start no task, and say nothing to any leader. The attempts whose end no leader has taken."""
+        """Stop starting tasks and sending to leaders. Return the running and unacknowledged attempts."""
         self._is_suspended = True
-        self._epoch += 1  # tasks that are under way are refused
+        self._epoch += 1  # Tasks that are in transit will be refused.
         self._reported = self._welcomed = False
         ended = [key_of_outcome(outcome) for batch in self._unacked.values() for outcome in batch]
         if self._pool is None:
@@ -239,7 +248,7 @@ class WorkerAgent:
         return [*running, *ended]
 
     def resume(self) -> None:
-        """The leader gets a report with the next heartbeat, or when it calls."""
+        """Undo `suspend`. The leader gets a report at the next heartbeat, or when it sends `Lead`."""
         self._is_suspended = False
 
     @property
@@ -248,15 +257,15 @@ class WorkerAgent:
 
     @property
     def capacity(self) -> int:
-        """Attempts that may be here at once."""
+        """The number of attempts that this worker accepts at once."""
         return 0 if self._pool is None or self._draining else self._pool.credits_max
 
     async def wait_all_acknowledged(self) -> None:
-        """Until every outcome is taken. Without a leader that may be never."""
+        """Wait until every outcome is acknowledged. Without a leader, this may never return."""
         await self._all_acknowledged.wait()
 
     def outcomes(self, outcomes: list[TaskOutcome]) -> None:
-        """For the pool: these attempts have ended."""
+        """Queue and send the outcomes of ended attempts. Called by the pool."""
         for batch in _batches(outcomes):
             number = self._next_number
             self._next_number += 1
@@ -269,14 +278,14 @@ class WorkerAgent:
         self._all_acknowledged.clear()
 
     def heartbeats(self, heartbeats: list[TaskHeartbeat]) -> None:
-        """For the pool: these attempts live."""
+        """Forward the heartbeats of running attempts to the leader. Called by the pool."""
         if self._reported and self.leader_id is not None:
             self._port.send(self.leader_id, TaskHeartbeats(self.term, heartbeats))
 
-    # ---- what leaders say (Listener) --------------------------------------------------------------------------
+    # ---- Messages from leaders -----------------------------------------------------------------------------
 
     def on_message(self, peer: str, message: TaskMessage) -> None:
-        """See Listener."""
+        """Handle a message. Except for `Lead`, it must come from the current leader and term."""
         if self._closed:
             return
         if isinstance(message, Lead):
@@ -314,10 +323,10 @@ class WorkerAgent:
                 )
 
     def on_up(self, peer: str) -> None:
-        """See Listener. The leader speaks first."""
+        """Do nothing, because the leader sends the first message on a new connection."""
 
     def on_down(self, peer: str, reason: str) -> None:
-        """See Listener. What is sent before the next report would be lost."""
+        """Pause sending if the leader disconnected. Messages sent before the next report would be lost."""
         if peer == self.leader_id:
             self._reported = self._welcomed = False
 
@@ -355,7 +364,7 @@ class WorkerAgent:
     def _report(self) -> None:
         assert self.leader_id is not None
         if self._is_suspended:
-            self._send_heartbeat()  # none leaves, and the next look is timed
+            self._send_heartbeat()  # Sends nothing, but schedules the next tick.
             return
         self._epoch += 1
         self._welcomed = False
@@ -383,7 +392,8 @@ class WorkerAgent:
 
     def _accept_tasks(self, message: Tasks) -> None:
         if message.epoch != self._epoch:
-            self.refused_total += 1  # sent before our last report, which says that we do not have them
+            # These tasks predate our last report, which says that we do not have them.
+            self.refused_total += 1
             return
         if self._on_vault is not None and (message.vault or message.term != self._vault_term):
             self._vault_term = message.term
@@ -391,9 +401,8 @@ class WorkerAgent:
         frames = message.tasks
         if self._returned:
             self._retract_reassigned(frames)
-        if (
-            self.is_lease_expired
-        ):  # by the clock: after a pause, what lay in the socket is read before any timer runs
+        # Check the clock: after a process pause, buffered messages are read before any timer runs.
+        if self.is_lease_expired:
             self._return_unstarted(
                 [frame for frame in frames if frame.effect == "write"], "the worker has no leader"
             )
@@ -409,14 +418,17 @@ class WorkerAgent:
             self._send_heartbeat()
 
     def _retract_reassigned(self, frames: Iterable[TaskFrame]) -> None:
-        """What we returned unstarted is here again: the old report of it must not reach a later leader."""
+        """Retract the returns of tasks that are assigned here again, so that no later leader sees them."""
         self._retract_returns(
             [(f.task.execution_id, f.task.segment, f.task.path, f.task.attempt) for f in frames]
         )
 
     def _retract_returns(self, keys: Iterable[TaskKey]) -> None:
-        """The last leader may have given these to a node since we returned them. That they did not start here would
-        tell the next one that they did not start at all, and a write would run twice."""
+        """Remove the unacknowledged "not started" outcomes of these tasks.
+
+        The previous leader may have reassigned the tasks since we returned them. The next leader would take our outcome
+        to mean that they did not start anywhere, and a write would run twice.
+        """
         for key in keys:
             number = self._returned.pop(key, None)
             if number is not None and number in self._unacked:
@@ -424,7 +436,7 @@ class WorkerAgent:
                 self._unacked[number] = remaining
 
     def _return_unstarted(self, frames: Iterable[TaskFrame], reason: str) -> None:
-        """These never start here."""
+        """Report these tasks as lost without having started."""
         outcomes = []
         for frame in frames:
             task = frame.task
@@ -457,7 +469,7 @@ class WorkerAgent:
             self._all_acknowledged.set()
 
     def _resend_outcomes(self) -> None:
-        """Outcomes that found no room on the link, or that nobody has taken for long."""
+        """Resend outcomes that did not fit in the send queue, or are unacknowledged after `resend_s`."""
         old = self._loop.time() - self._settings.resend_s
         for number in self._unacked:
             if self._sent_at.get(number, float("-inf")) < old:
@@ -466,7 +478,7 @@ class WorkerAgent:
     # ---- the lease --------------------------------------------------------------------------------------------
 
     def _send_heartbeat(self) -> None:
-        """One heartbeat now, and the next ones from here."""
+        """Send a heartbeat now, and reschedule the next one."""
         if self._beat is not None:
             self._beat.cancel()
             self._beat = None
@@ -486,11 +498,12 @@ class WorkerAgent:
 
     def _tick(self) -> None:
         self._beat = None
-        if self._lease is not None and self.is_lease_expired:  # the machine slept, and the timer with it
+        # The machine was suspended, which delayed the timer.
+        if self._lease is not None and self.is_lease_expired:
             self._lease.cancel()
             self._check_lease()
         if self.leader_id is not None and not self._reported and self._is_connected(self.leader_id):
-            self._report()  # the link had no room for the last one
+            self._report()  # The last report did not fit in the send queue.
             return
         if self._reported and self._unacked:
             self._resend_outcomes()
@@ -515,12 +528,12 @@ class WorkerAgent:
         left = message.echo + self._lease_s - self._clock()
         if left > 0:
             if self._lease is not None:
-                self._lease.cancel()  # it would wake the node for nothing
+                self._lease.cancel()  # Avoid a needless wakeup.
             self._had_grace = False
             self._lease = self._loop.call_later(left, self._check_lease)
 
     def _delay_heartbeat_if_idle(self) -> None:
-        """Put off the next heartbeat, if nothing is here that needs the lease, and that one would still be in time."""
+        """Delay the next heartbeat if nothing needs the lease and the heartbeat would still be in time."""
         if self._beat is None or self._unacked or (self._pool is not None and self._pool.running()):
             return
         within_s = self._confirmed_at + self._settings.rest_heartbeat_s - self._clock()
@@ -554,25 +567,25 @@ class WorkerAgent:
             extra={"event": "worker.alone", "leader_id": self.leader_id, "writes_stopped": count},
         )
 
-    # ---- figures and end --------------------------------------------------------------------------------------
+    # ---- Status and shutdown -------------------------------------------------------------------------------
 
     @property
     def confirmed_at(self) -> float:
-        """When the last heartbeat was sent that a leader has answered, on the clock of leases."""
+        """The time at which the last acknowledged heartbeat was sent, on the lease clock."""
         return self._confirmed_at
 
     @property
     def may_write_until(self) -> float:
-        """When the lease ends, as it is now, on the clock of leases. In the past while there is no leader."""
+        """The expiry time of the lease, on the lease clock. It is in the past while there is no leader."""
         return self._confirmed_at + self._lease_s
 
     @property
     def is_lease_expired(self) -> bool:
-        """Has no leader confirmed itself for `lease_s`?"""
+        """Whether the lease has run out because no leader acknowledged a heartbeat in time."""
         return self._clock() >= self.may_write_until
 
     def stats(self) -> dict[str, Any]:
-        """What an operator may want to know."""
+        """Return the agent's status and counters, for operators."""
         return {
             "session": self.session,
             "leader_id": self.leader_id,
@@ -587,7 +600,10 @@ class WorkerAgent:
         }
 
     def close(self) -> None:
-        """Say and hear nothing more. What no leader has taken is lost with this process; the next leader decides it."""
+        """Stop sending and receiving.
+
+        Unacknowledged outcomes are lost with this process. The next leader decides what happens to their attempts.
+        """
         self._closed = True
         for handle in (self._beat, self._lease):
             if handle is not None:
@@ -596,7 +612,7 @@ class WorkerAgent:
 
 
 def _batches(outcomes: list[TaskOutcome]) -> list[list[TaskOutcome]]:
-    """Outcomes in portions that fit into a frame; one that never fits becomes an error of its step."""
+    """Split outcomes into batches that fit in a frame. An oversized result becomes a step error."""
     size = sum([len(outcome.result or b"") for outcome in outcomes]) + len(outcomes) * _OVERHEAD
     if size <= FRAME_BYTES_MAX and len(outcomes) <= OUTCOMES_PER_FRAME_MAX:
         return [outcomes]

@@ -1,7 +1,8 @@
-"""What the steps on a node can reach and use, as it tells each leader: for checks of a workflow before its start.
+"""The capabilities that a node reports to each leader, for checking a workflow before it starts.
 
-It holds for as long as the node's process lives, is no part of the replicated state, and decides only
-where steps go that need walls, and what the Python steps of a workflow with node labels are taken for.
+Capabilities are valid for the lifetime of the node's process and are not part of the replicated state. They decide only
+two things: where steps that need a sandbox run, and how the Python steps of a workflow with node labels are
+interpreted.
 """
 
 from __future__ import annotations
@@ -19,31 +20,31 @@ from node.worker.settings import WorkerSettings
 
 
 class HttpClientCapabilities(Struct, frozen=True, array_like=True):
-    """A named client without its credentials."""
+    """An HTTP connection from `--http-clients`, without its credentials."""
 
     base_url: str
-    secrets: tuple[str, ...] = ()  # that its headers read
+    secrets: tuple[str, ...] = ()  # names of the secrets that its headers read
 
 
 class WorkerCapabilities(Struct, frozen=True, array_like=True, kw_only=True):
-    """Of one node."""
+    """The destinations, step types and keys that are available to steps on one node."""
 
-    allowed: tuple[str, ...] = ()  # the settings `allow_…` that are on
+    allowed: tuple[str, ...] = ()  # the `allow_…` settings that are enabled
     allowed_domains: tuple[str, ...] = ()
     clients: dict[str, HttpClientCapabilities] = {}
-    step_types: dict[str, str] = {}  # those in Python, with their effects
+    step_types: dict[str, str] = {}  # Python step type -> effect
     extras: tuple[str, ...] = ()
     masters: tuple[str, ...] = ()  # ids of its master keys
-    has_sandbox: bool = msgspec.field(default=False, name="has_walls")  # it can put steps behind them
-    why_no_sandbox: str = msgspec.field(
-        default="", name="why_no_walls"
-    )  # what is missing for that; "" of a release that knows none
-    stores: dict[str, tuple[str, ...]] = {}  # of secrets, each with its tenants
+    # The node can run steps in a sandbox.
+    has_sandbox: bool = msgspec.field(default=False, name="has_walls")
+    # the missing requirement; "" from releases without sandboxes
+    why_no_sandbox: str = msgspec.field(default="", name="why_no_walls")
+    stores: dict[str, tuple[str, ...]] = {}  # secret store -> its tenants
     fields_required: dict[str, tuple[str, ...]] = {}  # by step type
-    repeatable: tuple[str, ...] = ()  # of `step_types`
+    repeatable: tuple[str, ...] = ()  # a subset of `step_types`
 
     def address_rules(self) -> Settings:
-        """As `http` steps there have them."""
+        """Return the address rules that apply to `http` steps on that node."""
         return Settings.from_config(
             {name: name in self.allowed for name in _RULES} | {"allowed_domains": list(self.allowed_domains)}
         )
@@ -55,7 +56,7 @@ _RULES = ("allow_http", "allow_localhost", "allow_private_ips", "allow_link_loca
 def detect_capabilities(
     settings: WorkerSettings, user_types: Mapping[str, StepType], masters: Sequence[str], why_no_sandbox: str
 ) -> WorkerCapabilities:
-    """Of this node. `why_no_walls`: "" if it has them."""
+    """Return this node's capabilities. `why_no_sandbox` is "" if the node supports sandboxes."""
     clients = settings.http_clients
     return WorkerCapabilities(
         allowed=tuple(name for name in _RULES if getattr(settings.language, name)),

@@ -1,6 +1,6 @@
-"""Frames between a node and its runners: four bytes of length, then one msgpack message.
+"""Framing between a node and its runners: a four-byte length, followed by one msgpack message.
 
-Pure byte work; sockets are elsewhere. A length over the bound is refused before anything is allocated for it.
+This module does no I/O. A frame over the size limit is refused before any memory is allocated for it.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ _encoder: Final = msgspec.msgpack.Encoder()
 
 
 class FrameInvalid(Exception):
-    """The other side sent what is no frame; nothing that follows can be trusted."""
+    """The peer sent an invalid frame, so the rest of the stream cannot be trusted."""
 
 
 def encode_frame(message: FromRunner | ToRunner) -> bytearray:
-    """The message with its length in front."""
+    """Encode the message with its length prefix."""
     frame = bytearray(FRAME_HEADER_BYTES)
     _encoder.encode_into(message, frame, FRAME_HEADER_BYTES)
     frame[:FRAME_HEADER_BYTES] = (len(frame) - FRAME_HEADER_BYTES).to_bytes(FRAME_HEADER_BYTES, "little")
@@ -34,7 +34,7 @@ class FrameSplitter:
         self._buffer = bytearray()
 
     def feed(self, received: bytes) -> list[bytes]:
-        """Bodies that are complete now, in order. Raises FrameInvalid for a frame over the bound."""
+        """Return the frame bodies that are now complete. Raises `FrameInvalid` for an oversized frame."""
         buffer = self._buffer
         buffer += received
         bodies: list[bytes] = []
@@ -53,5 +53,5 @@ class FrameSplitter:
 
 
 def split_calls(calls: list[tuple[int, int, bytes]]) -> list[list[tuple[int, int, bytes]]]:
-    """For ToCalls and FromCalls: all in one, or each by itself where they might be too much for a frame."""
+    """Batch calls for `ToCalls` and `FromCalls`: all together, or singly if they might overflow a frame."""
     return [calls] if sum([len(each[2]) for each in calls]) < 1 << 20 else [[each] for each in calls]

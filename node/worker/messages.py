@@ -1,9 +1,11 @@
-"""What passes between the scheduler and a worker pool, and between a pool and its runner processes.
+"""The messages between the scheduler and a worker pool, and between a pool and its runners.
 
-`TaskFrame` goes in, `TaskOutcome`, `TaskHeartbeat` and `LogLine` come out; these four may cross the mesh unchanged.
-The `To…`/`From…` messages never leave the host: node and runner are started from the same files, so they
-carry no version. A runner is not trusted: what comes from it is decoded against `FromRunner` and checked by the
-pool, and a runner that sends anything else is replaced.
+A pool receives `TaskFrame` and produces `TaskOutcome`, `TaskHeartbeat` and `LogLine`. These four can be sent between
+nodes unchanged. The `To…` and `From…` messages go to and come from a runner. They never leave the machine and need no
+version, because the node and its runners start from the same files.
+
+Runners are not trusted. Their messages are decoded as `FromRunner` and checked by the pool. A runner that sends
+anything else is replaced.
 """
 
 from __future__ import annotations
@@ -24,27 +26,27 @@ from node.worker.supervision.runner_user import RunnerUser
 Effect = Literal["pure", "read", "write", "wait"]
 
 Stream = Literal["log", "stdout", "stderr"]
-"""Where a line came from: `ctx.log`, or one of the two standard streams."""
+"""The source of a log line: `ctx.log`, or one of the two standard streams."""
 
 BrokerRequestKind = Literal["connect", "secret", "token", "certificate", "client", "fared", "rows"]
-"""What a step may ask the door of its node for (door.py)."""
+"""The kinds of request that a step can send to its node's `AccessBroker`."""
 
 SECRET_NOT_READY: Final = "store_unavailable"
-"""The code of the answer to an urgent ask, when the store has not given the secret at once."""
+"""The error code for an urgent request whose secret the store did not provide immediately."""
 
 WAITING_FOR_HOST_SLOT: Final = "a place among the hosts of packages"
-"""What `TaskHeartbeat.waits_for` begins with when that is no store."""
+"""The prefix of `TaskHeartbeat.waits_for` when a task waits for a package host, not a secret store."""
 
 TaskKey = tuple[str, int, tuple[int, ...], int]
-"""(execution id, segment, loop path, attempt): names one attempt in the whole cluster."""
+"""The cluster-wide identifier of an attempt: (execution ID, segment, loop path, attempt)."""
 
 
 class TaskKeys(Struct, frozen=True, array_like=True):
-    """Of an execution with marked values. From feature level 8 on."""
+    """The key material of an execution with classified values. Requires feature level 8."""
 
-    row: bytes  # its own; b"": it is about to get one
-    seeds: dict[bytes, bytes]  # by row, as far as they are not erased
-    classes: tuple[str, ...] = ()  # what its row says: see state/key_rows.py
+    row: bytes  # the execution's key row; b"" if it is about to get one
+    seeds: dict[bytes, bytes]  # by key row, without the erased ones
+    classes: tuple[str, ...] = ()  # as recorded in its key row
     hosts: tuple[str, ...] = ()
     steps: dict[str, tuple[str, ...]] = {}
 
@@ -53,14 +55,15 @@ class TaskKeys(Struct, frozen=True, array_like=True):
 
 
 class TaskFrame(Struct, frozen=True, array_like=True):
-    """One attempt, handed to a worker. `effect` is the class of the strongest step in its segment."""
+    """An attempt that is sent to a worker. `effect` is the strongest effect of the segment's steps."""
 
     task: Task
     effect: Effect = "write"
     tenant: str = "default"
-    workflow: str = ""  # the id under which it is registered; "": it was sent along
+    workflow: str = ""  # the registered workflow ID; "" for an inline workflow
     keys: TaskKeys | None = None
-    size: ResourceSize | None = None  # reserved for it: it gets a runner of its own, which is held to that
+    # Reserved resources. The task gets a dedicated runner with these limits.
+    size: ResourceSize | None = None
 
 
 LostCode = Literal[
@@ -76,23 +79,24 @@ LostCode = Literal[
 
 
 class AttemptLoss(Struct, frozen=True, array_like=True):
-    """An attempt that ended without a result, and what is known about it.
+    """Describes an attempt that ended without a result.
 
-    `started=False`: it certainly did not run, re-dispatching it repeats nothing. `at_fault=True`: the runner died
-    while it ran this very task, so it counts as a failed attempt; otherwise the task only shared a runner with
-    whatever went wrong.
+    If `started` is False, the attempt certainly did not run, so dispatching it again repeats nothing. If `at_fault` is
+    True, the runner died while running this task, and the attempt counts as failed. Otherwise the task only shared a
+    runner with the cause of the failure.
     """
 
     code: LostCode
-    reason: str  # for people: what happened, with exit status or signal
+    reason: str  # human-readable, with the exit status or signal
     started: bool
     at_fault: bool
 
 
 class TaskOutcome(Struct, frozen=True, array_like=True):
-    """The end of an attempt: `result` (an encoded SegmentResult that was checked to decode) or `lost`, never both.
+    """The outcome of an attempt: either `result` or `lost`, never both.
 
-    A task that overran its time, or was cancelled, has a result with the error `timeout` or `cancelled`.
+    `result` is an encoded `SegmentResult` that is known to decode. A task that timed out or was cancelled has a result
+    with the error `timeout` or `cancelled`.
     """
 
     execution_id: str
@@ -101,22 +105,23 @@ class TaskOutcome(Struct, frozen=True, array_like=True):
     attempt: int
     result: bytes | None = None
     lost: AttemptLoss | None = None
-    is_io: bool = False  # it awaited, beside others, and never waited for a runner to be free
+    is_io: bool = False  # It ran concurrently with other tasks, and never waited for a free runner.
 
 
 class TaskHeartbeat(Struct, frozen=True, array_like=True):
-    """A running attempt's sign of life; `details` is an encoded value."""
+    """A heartbeat of a running attempt. `details` is an encoded value."""
 
     execution_id: str
     segment: int
     path: tuple[int, ...]
     attempt: int
     details: bytes | None
-    waits_for: str | None = None  # said by its node: a store, in words for people; "": no more
+    # Set by the node: a description of the awaited store, or "" when the wait ends.
+    waits_for: str | None = None
 
 
 class LogLine(Struct, frozen=True, array_like=True):
-    """What a step logged or printed. Without `execution_id` the line could not be tied to an attempt."""
+    """A line that a step logged or printed. `execution_id` is None if its attempt is unknown."""
 
     text: str
     stream: Stream
@@ -127,10 +132,11 @@ class LogLine(Struct, frozen=True, array_like=True):
     attempt: int = 0
     fields: dict[str, Any] = {}
     step: str = ""
-    refusal: dict[str, Any] | None = None  # of a line of the node: what the step was refused, for `why`
+    # On lines written by the node: the access that was refused, for the `why` command.
+    refusal: dict[str, Any] | None = None
 
 
-# ---- node -> runner. A ticket is the pool's own number for one dispatch to one runner; it only ever grows.
+# ---- node -> runner (a ticket is the pool's increasing ID for one assignment to one runner)
 
 
 class RunnerSettings(Struct, frozen=True):
@@ -150,31 +156,37 @@ class RunnerSettings(Struct, frozen=True):
     log_bytes_per_attempt_max: int
     http_clients: dict[str, NamedClient] = {}
     proxies: Proxies = NO_PROXIES
-    user: RunnerUser | None = None  # whom the runner becomes
-    payload_dir: str = ""  # of the payload store; "": big values are not cut out
-    handoff_fd: int = msgspec.field(
-        default=-1, name="hatch"
-    )  # behind a wall: the descriptor by which it hands out its sockets
+    user: RunnerUser | None = None  # the user that the runner switches to
+    payload_dir: str = ""  # the payload store; if "", large values stay inline
+    # In a sandbox: the descriptor over which the runner passes its sockets to the node.
+    handoff_fd: int = msgspec.field(default=-1, name="hatch")
 
     @property
     def is_sandboxed(self) -> bool:
-        """Then it gets clients by ToFit, and big values by asking; proxies are a matter of the door."""
+        """Whether the runner is in a sandbox.
+
+        A sandboxed runner gets its HTTP connections from `ToSandboxSetup`, requests large values from the node, and
+        leaves HTTP proxies to the egress proxy.
+        """
         return self.handoff_fd >= 0
 
 
 class ToSandboxSetup(Struct, frozen=True):
-    """Second message to a walled runner, when it is known whom it will serve. Answered through the hatch."""
+    """The second message to a sandboxed runner, sent once it is known whose tasks it will run.
+
+    The runner responds over the handoff socket.
+    """
 
     ports: tuple[int, ...]
     http_clients: dict[str, NamedClient]
 
 
 class ToPlan(Struct, frozen=True, array_like=True, tag=1):
-    """Remember this definition under its hash; comes before the first task that uses it. Answered by FromPlan."""
+    """Sends a definition to cache, before the first task that uses it. The response is `FromPlan`."""
 
     plan_hash: bytes
     definition: bytes
-    packages: tuple[PackageDescription, ...] = ()  # that it names
+    packages: tuple[PackageDescription, ...] = ()  # the packages that the definition uses
 
 
 class ToForget(Struct, frozen=True, array_like=True, tag=2):
@@ -184,14 +196,18 @@ class ToForget(Struct, frozen=True, array_like=True, tag=2):
 
 
 class ToTasks(Struct, frozen=True, array_like=True, tag=3):
-    """Run these, in this order, tickets ascending: (ticket, wall limit in seconds, time (clocks.elapsed) from which
-    on it must not start, task). One that is too late is answered by FromReturned.
+    """Tells a runner to run tasks, in ascending ticket order.
 
-    `sealed`: ticket -> tenant of those whose values are sealed, by keys that came before. `secrets`: ticket -> what the
-    task may read by `secrets.NAME`; it is forgotten with the task. `tenants`: ticket -> tenant, unless it is `default`.
-    `links`: ticket -> what makes addresses for signals of its execution, if its steps do. `ruled`: tickets whose `http`
-    step has to ask the door before it connects. `marked`: ticket -> (its tenant's key of classes, its rows).
-    `hidden`: ticket -> (name, text) of the secrets of its connection, to be taken out of what its host says.
+    Each entry of `tasks` is (ticket, time limit in seconds, start deadline on `clocks.elapsed`, task). A task that
+    misses its start deadline comes back in `FromReturned`. The other fields are keyed by ticket:
+
+    - `encrypted`: the tenant, if the task's values are encrypted. Its keys were sent earlier.
+    - `secrets`: the values for `secrets.NAME`. They are discarded with the task.
+    - `tenants`: the tenant, unless it is `default`.
+    - `links`: the signer of the execution's signed links, if the task's steps create any.
+    - `with_egress_policy`: the tasks whose `http` step needs the access broker's permission to connect.
+    - `classified`: the tenant's classification key, and the task's key rows.
+    - `hidden`: (name, text) for the secrets of the task's connection, to redact from its package host's output.
     """
 
     tasks: list[tuple[int, float, float, Task]]
@@ -205,7 +221,7 @@ class ToTasks(Struct, frozen=True, array_like=True, tag=3):
 
 
 class ToStop(Struct, frozen=True, array_like=True, tag=4):
-    """Stop this task: drop it if it waits, cancel it if it runs. Answered by its result either way."""
+    """Tells a runner to drop a queued task or cancel a running one. It sends a result either way."""
 
     ticket: int
     code: Literal["cancelled", "timeout"]
@@ -217,13 +233,13 @@ class ToReturn(Struct, frozen=True, array_like=True, tag=5):
 
 
 class ToKeys(Struct, frozen=True, array_like=True, tag=6):
-    """From here on these are the data keys of a tenant."""
+    """Sets or replaces the data keys of a tenant."""
 
     keys: TenantKeys
 
 
 class ToResponse(Struct, frozen=True, array_like=True, tag=7):
-    """To the FromAsk of this number. With a `code` the step gets an error, and `value` is its text."""
+    """The response to the request with this number. If `code` is set, `value` is an error message."""
 
     number: int
     value: Any
@@ -232,7 +248,7 @@ class ToResponse(Struct, frozen=True, array_like=True, tag=7):
 
 
 class ToCalls(Struct, frozen=True, array_like=True, tag=8):
-    """What hosts have said to the calls of these tasks: (ticket, kind, body) as in thaiyyal/host/wire.py."""
+    """Forwards frames from package hosts: (ticket, kind, body), as in thaiyyal/host/wire.py."""
 
     frames: list[tuple[int, int, bytes]]
 
@@ -250,19 +266,19 @@ ToRunner = ToCalls | ToPlan | ToForget | ToTasks | ToStop | ToReturn | ToKeys | 
 
 
 class FromReady(Struct, frozen=True, array_like=True, tag=1):
-    """Modules are loaded, limits are set: tasks may come."""
+    """Reports that the runner has loaded its modules, set its limits, and is ready for tasks."""
 
     step_types: list[str]
 
 
 class FromFailed(Struct, frozen=True, array_like=True, tag=2):
-    """The runner cannot work and ends: a module does not load, a limit cannot be set."""
+    """Reports a fatal error, such as a module that does not load or a limit that cannot be set."""
 
     message: str
 
 
 class FromResults(Struct, frozen=True, array_like=True, tag=3):
-    """(ticket, encoded SegmentResult, wall µs)."""
+    """Reports results, each as (ticket, encoded `SegmentResult`, elapsed µs)."""
 
     results: list[tuple[int, bytes, int]]
 
@@ -277,49 +293,47 @@ class FromLog(Struct, frozen=True, array_like=True, tag=5):
     stream: Stream
     text: str
     fields: dict[str, Any] = {}
-    step: str = ""  # that has said it; "": the last one of the segment
+    step: str = ""  # the step that wrote it; "" for the segment's last step
 
 
 class FromReturned(Struct, frozen=True, array_like=True, tag=6):
-    """Tickets that have not started and never will, here; or have done nothing that may not be repeated."""
+    """Returns tasks that this runner will never start, or that have done only repeatable work."""
 
     tickets: list[int]
 
 
 class FromStuck(Struct, frozen=True, array_like=True, tag=7):
-    """An async step swallows its cancellation: only killing the runner ends it."""
+    """Reports that an async step suppresses its cancellation, so that only killing the runner ends it."""
 
     ticket: int
 
 
 class SegmentKind(Struct, frozen=True, array_like=True):
-    """What a pool needs to know of a segment: is it run on the event loop, and how is it called in messages."""
+    """The facts that a pool needs about a segment, such as whether it does I/O and which steps it has."""
 
     is_io: bool
     step_id: str  # its last step: the one with the effect, if there is one
     step_type: str
     steps_total: int
-    level: int  # of the language: level 1 words its errors as the original does
-    secrets: list[str] = []  # that its steps read
+    level: int  # language version; 1 uses the original's error messages
+    secrets: list[str] = []  # names of the secrets that its steps read
     body: int | None = None  # the loop body that it runs, if it is a loop
     scope: int = 0  # the loop body that it belongs to; 0: none
     names: tuple[tuple[int, str, str], ...] = ()  # (index, id, type) of its last steps
-    has_links: bool = False  # its steps make addresses for signals
-    python_steps: tuple[str, ...] = ()  # ids of those that run a user's function
-    http_step: str = ""  # id of the one that makes a request
-    secret_reads: tuple[
-        tuple[str, str], ...
-    ] = ()  # (step, secret), but for a client that is chosen as it runs
-    secret_hints: tuple[
-        tuple[str, str], ...
-    ] = ()  # (step, text): what `async def` steps may give to ctx.secret
-    http_client: str = ""  # the named one of `http_step`, as it is written
-    hosted: tuple[str, str, str] | None = None  # of its last step: package, connection, the type of that
-    analytics_steps: tuple[str, ...] = ()  # ids of those that ask the tables of ended executions
+    has_links: bool = False  # Its steps create signed links.
+    python_steps: tuple[str, ...] = ()  # IDs of the steps that run user functions
+    http_step: str = ""  # ID of its `http` step
+    # (step, secret), except for connections chosen at run time
+    secret_reads: tuple[tuple[str, str], ...] = ()
+    # (step, name) that async steps may pass to `ctx.secret`
+    secret_hints: tuple[tuple[str, str], ...] = ()
+    http_client: str = ""  # the connection name of `http_step`, as written
+    hosted: tuple[str, str, str] | None = None  # (package, connection, connection type) of its last step
+    analytics_steps: tuple[str, ...] = ()  # IDs of the steps that query the analytics tables
 
 
 class FromPlan(Struct, frozen=True, array_like=True, tag=8):
-    """The answer to ToPlan: the segments, or why the definition cannot be run here."""
+    """The response to `ToPlan`: the segments, or the reason why the definition cannot run here."""
 
     plan_hash: bytes
     segments: list[SegmentKind]
@@ -327,7 +341,7 @@ class FromPlan(Struct, frozen=True, array_like=True, tag=8):
 
 
 class FromHttpRequest(Struct, frozen=True, array_like=True, tag=9):
-    """A traced step has made an HTTP request: what its span says of it. Comes before the result."""
+    """Reports the span attributes of a traced step's HTTP request. Sent before the result."""
 
     ticket: int
     step: str
@@ -335,24 +349,27 @@ class FromHttpRequest(Struct, frozen=True, array_like=True, tag=9):
 
 
 class FromBrokerRequest(Struct, frozen=True, array_like=True, tag=10):
-    """A step wants something of the door. Answered by ToAnswer."""
+    """A step's request to the access broker. The response is `ToResponse`."""
 
     ticket: int
     number: int
     step: str
     what: BrokerRequestKind
     thing: str
-    is_urgent: bool = False  # the runner's event loop stands still until it is answered
+    is_urgent: bool = False  # The runner's event loop is blocked until the response.
 
 
 access_hints_max: Final = 256
-"""Hints of one attempt; what it does beyond these is not told."""
+"""The maximum number of access hints per attempt. Further accesses are not reported."""
 access_hint_chars_max: Final = 1024
-"""Of a host or a folder in one."""
+"""The maximum length of the host or directory in an access hint."""
 
 
 class FromAccessHint(Struct, frozen=True, array_like=True, tag=20):
-    """A hint: a step connects to this host, or has failed to write into this folder (watching.py)."""
+    """Reports that a step connects to a host, or has failed to write to a directory.
+
+    These hints come from node/worker/runtime/access_monitor.py.
+    """
 
     ticket: int
     step: str
@@ -362,7 +379,10 @@ class FromAccessHint(Struct, frozen=True, array_like=True, tag=20):
 
 
 class FromRead(Struct, frozen=True, array_like=True, tag=30):
-    """A walled runner wants the manifest or a chunk of a big value that its task names. Answered by ToAnswer."""
+    """Requests the manifest or a chunk of a large value that a sandboxed task refers to.
+
+    The response is `ToResponse`.
+    """
 
     ticket: int
     number: int
@@ -370,7 +390,7 @@ class FromRead(Struct, frozen=True, array_like=True, tag=30):
 
 
 class FromChunk(Struct, frozen=True, array_like=True, tag=31):
-    """The next chunk of a big value of `size` bytes that a walled task leaves. Answered by ToAnswer."""
+    """Uploads the next chunk of a sandboxed task's value of `size` bytes. The response is `ToResponse`."""
 
     ticket: int
     number: int
@@ -379,7 +399,7 @@ class FromChunk(Struct, frozen=True, array_like=True, tag=31):
 
 
 class FromCalls(Struct, frozen=True, array_like=True, tag=40):
-    """For the hosts of these tasks; see ToCalls."""
+    """Carries frames for the package hosts of these tasks, in the format of `ToCalls`."""
 
     frames: list[tuple[int, int, bytes]]
 

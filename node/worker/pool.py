@@ -1,22 +1,25 @@
-"""The pool: which runner gets which task, and what becomes of the tasks of a runner that is lost.
+"""The worker pool, which routes tasks to runners and handles the tasks of lost runners.
 
-    submit ──► waiting for its plan ──► for its secrets (lobby.py) ──► backlog ──► handed to a runner ──► outcome
-                     ▲                     ▲                                               │
-                     └── plan forgotten    └── not started: runner lost, or busy while another is idle
+    submit ──► wait for plan ──► wait for secrets ──► backlog ──► assigned to a runner ──► outcome
+                  ▲                   ▲                                   │
+                  └── plan evicted    └── not started: runner lost, or busy while another is idle
 
-Rules (handing.py has which runner gets a task, stopping.py how one is ended):
-- a task that needs a wall waits for a runner of its own rights instead (walls/runners.py), and never goes to another;
-- a task with a size gets a runner of its own, behind a wall if need be, and ends no sooner than that (held/runners.py);
-- a task with the step of a package waits for its host first, and ends no sooner than its call there (hosts/tasks.py);
-- what a task is (CPU or I/O) is known from its plan: a runner answers every plan with the kinds of its segments;
-- a task that certainly did not start is handed out again, silently; one that did ends as `Lost`, unless the runner
-  was killed because of this very task: then its outcome is the error for which it was killed;
-- a runner that there are no slots for any more (`resize`) gets nothing new, gives back what it has not started, and
-  ends when the rest has ended;
-- nothing that a runner sends is believed: tickets must be its own, results must decode. A runner that breaks this
-  is replaced.
+`TaskAssigner` sends tasks to runners, `PendingSecrets` fetches their secrets, and `TaskStopper` stops them. The rules
+are:
+- A task that needs a sandbox runs only in a runner with the same permissions (`SandboxPool`).
+- A task with `resources` gets a dedicated runner, sandboxed if necessary, and does not end before that runner has
+  exited (node/worker/resource_limits/runners.py).
+- A task with a package step first waits for its package host, and does not end before its call there has ended
+  (node/worker/hosts/tasks.py).
+- The plan determines whether a task is a CPU or an I/O task. Runners report this for each segment.
+- When a runner is lost, tasks that certainly did not start are silently reassigned, and the others are reported as
+  lost. If the runner was killed because of one task, that task fails with the corresponding error.
+- A runner that `resize` has made surplus gets no new tasks, returns its unstarted ones, and exits when the rest have
+  ended.
+- Runners are not trusted. A result is ignored unless its ticket belongs to the runner, and a runner whose result does
+  not decode is replaced.
 
-Everything runs on the event loop that `start` was called on; outcomes are delivered there, once per turn of the loop.
+Everything runs on the event loop on which `start` was called. Outcomes are delivered once per loop iteration.
 """
 
 from __future__ import annotations
@@ -88,14 +91,17 @@ OnTraced = Callable[
     [Task, SegmentKind, SegmentResult | AttemptLoss, float, float, Mapping[str, Mapping[str, str | int]]],
     None,
 ]
-"""(task, its segment, how it ended, when it went to a runner, now, what to tell of its HTTP requests, by step), Unix
-times: for tasks that are traced."""
+"""The callback for a traced task that has ended.
+
+It receives the task, its segment, its result or loss, the Unix times of its assignment and its end, and the span
+attributes of its HTTP requests by step.
+"""
 
 _check_result: Final = msgspec.msgpack.Decoder(SegmentResult).decode
 
 
 class WorkerPool:
-    """N runner processes behind one `submit`. One owner, one event loop."""
+    """Runs submitted tasks in a set of runner processes. Has one owner and uses one event loop."""
 
     def __init__(
         self,
@@ -115,11 +121,14 @@ class WorkerPool:
         on_traced: OnTraced | None = None,
         may_write_until: Callable[[], float] = lambda: math.inf,
     ) -> None:
-        """`on_results` gets every outcome, once; `fetch_plan` turns a plan hash into the definition's canonical JSON.
-        `may_write_until`: the time (clocks.elapsed) from which on the leader may have given up what may write; none
-        starts then. `is_unruled`: the door has neither rules nor stores, and need not be asked about each task.
+        """Create the pool. Callbacks run on the event loop, never from inside `submit` or `cancel`.
 
-        Callbacks are called on the event loop, never from inside `submit` or `cancel`.
+        - `on_results` receives every outcome exactly once.
+        - `fetch_plan` returns the definition's canonical JSON for a plan hash.
+        - `may_write_until` returns the time (`clocks.elapsed`) after which the leader may have given up on this
+          worker's writes. No write starts after it.
+        - `is_unrestricted` returns True if there are neither policies nor secret stores, so that the per-task checks
+          can be skipped.
         """
         if slots < 1:
             raise ValueError("a pool needs at least one slot")
@@ -141,7 +150,8 @@ class WorkerPool:
         )
         self._extra_runners = 0  # runners beyond the slots
         self._backlog = TaskBacklog()
-        self._has_waited = False  # something in it is from an earlier turn: the rules may have changed since
+        # The backlog has tasks from an earlier loop iteration, and the policies may have changed since.
+        self._has_waited = False
         self._assigner = TaskAssigner(
             plans=self._plans,
             key_source=key_source,
@@ -185,16 +195,16 @@ class WorkerPool:
         self._finished = self._lost = self._reassigned = self._garbage = self._outstanding_peak = 0
         self._busy_us = 0
 
-    # ---- life
+    # ---- lifecycle
 
     async def start(self) -> None:
         """Start the runners and wait until all are ready. Raises WorkerStartFailed, with nothing left running."""
         await self._supervisor.start()
 
     async def close(self, *, drain_s: float = 0.0) -> None:
-        """End all runners. Idempotent.
+        """Stop all runners. Idempotent.
 
-        With `drain_s`, tasks may finish that long; what is left ends as Lost, delivered before this returns.
+        Tasks get `drain_s` seconds to finish. The remaining ones are reported as lost before this returns.
         """
         if self._pending_secrets is not None:
             self._pending_secrets.close()
@@ -223,17 +233,17 @@ class WorkerPool:
 
     @property
     def credits_max(self) -> int:
-        """How many tasks may usefully be with this pool at once; more are accepted, and wait in its backlog."""
+        """The number of tasks that the pool can usefully hold at once. Further tasks wait in its backlog."""
         extra = 0 if self._pending_secrets is None else self._pending_secrets.extra_capacity
         return self.slots * (self._settings.cpu_tasks_max + self._settings.io_tasks_max) + extra
 
     @property
     def slots(self) -> int:
-        """How many runners there are, or are about to be."""
+        """The target number of runners, excluding the extra ones that cover waits for secrets."""
         return self._supervisor.count - self._extra_runners
 
     def resize(self, slots: int) -> None:
-        """Have so many runners. Nothing that runs is ended for it."""
+        """Set the number of runners, without stopping any running task."""
         if slots < 1:
             raise ValueError("a pool needs at least one slot")
         if self._supervisor.is_closing or slots == self.slots:
@@ -248,18 +258,18 @@ class WorkerPool:
         self._assign_backlogs()
 
     def _retire_if_idle(self, runner: RunnerSlot) -> None:
-        """End a runner that is leaving, unless it has something left."""
+        """Stop a surplus runner, unless it still has work."""
         if runner.is_sandboxed:
             self.sandboxes.on_tasks_released(runner)
         elif runner.is_leaving and not runner.tasks and not runner.pending_plans:
             self._supervisor.retire(runner)
 
     def busy(self) -> float:
-        """How many runners are busy (load.py). Those of tasks with a size are no slots, and do not count."""
+        """Return the average number of busy runners, excluding those of tasks with `resources`."""
         return self._load.busy(clocks.awake(), self._shared_runners())
 
     def demand(self) -> float:
-        """How many would be busy if there were enough of them."""
+        """Return how many runners would be busy if there were enough of them."""
         waiting = [each for backlog in (self._backlog, *self.sandboxes.backlogs()) for each in backlog.cpu]
         return self._load.demand(clocks.awake(), self._shared_runners(), waiting)
 
@@ -275,19 +285,19 @@ class WorkerPool:
 
     @property
     def outstanding(self) -> int:
-        """Tasks without an outcome."""
+        """The number of tasks that have no outcome yet."""
         return len(self._tasks)
 
     def submit(self, frames: Sequence[TaskFrame]) -> None:
-        """Take these tasks; each gets exactly one outcome. A task that is already here is not taken again.
+        """Accept tasks, each of which gets exactly one outcome. Tasks that the pool already has are ignored.
 
-        Raises Overloaded, with none of them taken, when the backlog would exceed `backlog_max`.
+        Raises `Overloaded` and accepts none of them if the backlog would exceed `backlog_max`.
         """
         if self._supervisor.is_closing:
             raise Overloaded("the worker is shutting down", limit="worker_closed")
         tasks, settings = self._tasks, self._settings
         excess = len(tasks) + len(frames) - settings.backlog_max
-        if excess > 0 and excess > self.credits_max:  # which is dear to ask for
+        if excess > 0 and excess > self.credits_max:  # `credits_max` is costly, so check it last.
             raise Overloaded(
                 f"the worker has {len(tasks)} tasks already (limit: {settings.backlog_max} waiting)",
                 limit="backlog_max",
@@ -306,9 +316,9 @@ class WorkerPool:
     def cancel(
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
     ) -> None:
-        """Stop this attempt: its outcome is the error `cancelled` unless it ends by itself before. Unknown: nothing.
+        """Stop an attempt, which fails with `cancelled` unless it finishes first. Unknown ones are ignored.
 
-        A step that does not end takes its runner with it, and what else runs there; not if asked `gently`.
+        If the step does not stop, its runner is killed along with the other tasks in it, unless `gently` is set.
         """
         dispatch = self._tasks.get((execution_id, segment, path, attempt))
         if dispatch is None or self._handover.has_given_up(dispatch):
@@ -318,10 +328,10 @@ class WorkerPool:
             self._stop(dispatch, "cancelled", "the execution was cancelled")
 
     def lose_writes(self, code: LostCode, reason: str) -> int:
-        """Stop every attempt that may write, as nobody may be waiting for it any more; how many these are.
+        """Stop all attempts that may write, because the leader may have given them up. Return their number.
 
-        Each ends as Lost: one that no runner had yet with `started=False`. One that ends by itself before keeps its
-        result.
+        Each is reported as lost, with `started=False` if it had not reached a runner. An attempt that finishes first
+        keeps its result.
         """
         count = 0
         for dispatch in list(self._tasks.values()):
@@ -337,7 +347,8 @@ class WorkerPool:
                     reason,
                     dispatch.runner is not None or is_in_host,
                 )
-                if dispatch.stop is None:  # else its stop is being enforced, and has no patience any more
+                # Otherwise a stop is already being enforced, and now gets no extension.
+                if dispatch.stop is None:
                     self._stop(dispatch, "cancelled", reason)
         return count
 
@@ -349,14 +360,14 @@ class WorkerPool:
         self._handover.give_back(keys, cancelled=cancelled)
 
     def give_up(self, keys: Sequence[TaskKey]) -> None:
-        """The node leaves, and others run these anew: they stop, and no other task is harmed for it."""
+        """Stop tasks that other nodes take over from this leaving node, without harming any other task."""
         self._handover.give_up(keys)
 
     def running(self) -> list[TaskKey]:
-        """The attempts that are with this pool: what a worker reports to a new leader.
+        """Return the attempts in this pool, which the worker reports to a new leader.
 
-        With those whose outcomes are delivered in the next turn of the loop: a report that had them neither as running
-        nor as ended would prove that they never started, and writes would be carried out again.
+        This includes attempts whose outcomes will be delivered in the next loop iteration. If a report listed them
+        neither as running nor as ended, the leader would conclude that they never started, and would repeat writes.
         """
         ended = [
             (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
@@ -365,7 +376,7 @@ class WorkerPool:
         return [*self._tasks, *ended]
 
     def stats(self) -> PoolStats:
-        """A snapshot; cheap."""
+        """Return a snapshot of the pool's statistics. This is cheap."""
         supervisor, sandboxes, limited, all_runners = (
             self._supervisor,
             self.sandboxes,
@@ -395,10 +406,10 @@ class WorkerPool:
             hosts=0 if self._hosted is None else len(self._hosted.hosts.pids()),
         )
 
-    # ---- handing out
+    # ---- assignment
 
     def _enqueue(self, dispatch: Dispatch, *, in_front: bool = False) -> None:
-        """Where a task goes that is with no runner: to its end, to its plan, or to a backlog."""
+        """Route an unassigned task: finish it, let it wait for what it needs, or add it to a backlog."""
         if dispatch.stop is not None:
             self._finish(dispatch, dispatch.failed(dispatch.stop_error(dispatch.stop)))
             return
@@ -442,14 +453,14 @@ class WorkerPool:
             self._backlog.add(dispatch, in_front=in_front)
 
     def _requeue(self, dispatches: list[Dispatch]) -> None:
-        """The rules have changed while these waited, or their host is ready."""
+        """Route waiting tasks again, because the policies have changed or their package host is ready."""
         for dispatch in dispatches:
             self._enqueue(dispatch)
         self._has_waited = True
         asyncio.get_running_loop().call_soon(self._assign_backlogs)
 
     def on_secrets_resolved(self, dispatch: Dispatch, error: StepError | None) -> None:
-        """See lobby.Host."""
+        """Queue a task whose secrets have been fetched, or fail it with `error`."""
         if error is not None:
             self._finish(dispatch, dispatch.failed(error))
             return
@@ -460,18 +471,21 @@ class WorkerPool:
         self._assign_backlogs()
 
     def on_waiting(self, heartbeat: TaskHeartbeat) -> None:
-        """See lobby.Host."""
+        """Forward a heartbeat that says what a task waits for."""
         self._output.heartbeat(heartbeat)
 
     def on_extra_runners(self, count: int) -> None:
-        """See lobby.Host. What is in the backlogs passed before the store was known to be away: it passes again."""
+        """Set the number of extra runners.
+
+        Queued tasks are routed again, because they were checked before the store was known to be unavailable.
+        """
         for backlog in (self._backlog, *self.sandboxes.backlogs()):
             self._requeue(backlog.take_all())
         slots, self._extra_runners = self.slots, count
         self.resize(slots)
 
     def _assign_backlogs(self) -> None:
-        """Give the backlogs to the runners that have room; one system call for each runner."""
+        """Assign queued tasks to runners with free capacity, using one system call per runner."""
         backlog, sandboxes = self._backlog, self.sandboxes
         if backlog.cpu or backlog.io:
             for index, batch in backlog.spread(self._runners, self._settings).items():
@@ -515,7 +529,7 @@ class WorkerPool:
             dispatch.backlog.remove(dispatch)
         self._finish(dispatch, dispatch.failed(dispatch.stop_error(stop)))
 
-    # ---- what runners say (SupervisorEvents)
+    # ---- runner events (SupervisorEvents)
 
     def on_ready(self, runner: RunnerSlot) -> None:
         self._plans.request_pending()
@@ -613,7 +627,7 @@ class WorkerPool:
 
     def _take_back(self, runner: RunnerSlot, tickets: list[int]) -> None:
         returned = [runner.tasks[ticket] for ticket in tickets if ticket in runner.tasks]
-        for dispatch in reversed(returned):  # each to the front: so they keep their order
+        for dispatch in reversed(returned):  # Reversed, so that prepending preserves their order.
             release(dispatch)
             dispatch.times_assigned -= 1
             self._reassigned += 1
@@ -624,7 +638,8 @@ class WorkerPool:
     def _take_request(self, runner: RunnerSlot, message: FromHttpRequest) -> None:
         dispatch = runner.tasks.get(message.ticket)
         if dispatch is not None:
-            dispatch.requests = {message.step: message.attributes}  # a segment has one such step, its last
+            # Only a segment's last step can make a request.
+            dispatch.requests = {message.step: message.attributes}
 
     def _needs_plan(self, plan_hash: bytes) -> bool:
         return self._limited_runners.needs_plan(plan_hash)

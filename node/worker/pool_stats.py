@@ -1,4 +1,4 @@
-"""The figures of a pool."""
+"""Statistics of a worker pool."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class PoolStats:
-    """Where tasks are now, and what has happened since the pool started."""
+    """The pool's current task and runner counts, and its totals since it started."""
 
     slots: int
     runners_ready: int
     runner_pids: tuple[int, ...]
     backlog: int
     waiting_for_plan: int
-    running_cpu: int  # handed to runners, CPU tasks
+    running_cpu: int  # CPU tasks assigned to runners
     running_io: int
     finished: int
     lost: int
@@ -24,7 +24,7 @@ class PoolStats:
     garbage: int  # messages that broke the protocol
     outstanding_peak: int
     start_error: str | None  # why the last runner could not start
-    busy_s: float = 0.0  # that runners spent on CPU tasks, all together
-    walled: int = 0  # runners behind walls, without those in reserve
-    hosts: int = 0  # of step packages
+    busy_s: float = 0.0  # total time that runners spent on CPU tasks
+    walled: int = 0  # sandboxed runners, excluding spares
+    hosts: int = 0  # package hosts
     held: int = 0  # runners of steps with `resources`

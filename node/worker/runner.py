@@ -1,15 +1,16 @@
-"""The program inside a runner process: `python -m node.worker.runner INBOX OUTBOX PAGE FRAME_BYTES_MAX`.
+"""The entry point of a runner process: `python -m node.worker.runner INBOX OUTBOX PAGE FRAME_BYTES_MAX`.
 
-Threads, so that no step can keep the runner from hearing its node, or the node from hearing of others:
+The first three arguments are file descriptors. The runner has several threads, so that no step can block messages from
+the node or the results of other tasks:
 
-- the *reader* takes frames from the node: plans, tasks, stops. It runs no step;
-- the *main thread* runs tasks that need no I/O, one at a time in ticket order. A batch of them costs no event loop;
-- the *sender* sends results that wait for others, should the task behind them take long;
-- the *io thread* (`io_tasks.py`) starts with the first task that awaits something.
+- The *reader* receives plans, tasks and stop requests from the node. It runs no steps.
+- The *main thread* runs CPU tasks one at a time in ticket order, without an event loop.
+- The *sender* flushes batched results if the next task takes long.
+- The *I/O thread* (node/worker/runtime/io_tasks.py) starts with the first task that awaits something.
 
-The node ends a runner with SIGKILL; there is no goodbye. The node's death ends the runner too (`limits.py`, and the
-inbox's end). The first three arguments are descriptors. Behind a wall it starts blank, and waits to be told whom it
-serves (`walls/inside.py`).
+The node stops a runner with SIGKILL, without a shutdown message. The runner also exits when the node dies (see
+`confine`) or the inbox closes. A sandboxed runner starts unassigned, and waits to learn whose tasks it will run
+(`ToSandboxSetup`).
 """
 
 from __future__ import annotations
@@ -95,18 +96,18 @@ from node.worker.task_errors import error_result, format_step_message, make_task
 from thaiyyal.host.limits import close_all_but, confine, hand_out_sockets
 
 READ_BYTES: Final = 256 * 1024
-RESULT_BATCH_MAX: Final = 32  # results wait for each other at most so many …
-RESULT_BATCH_S: Final = 0.002  # … and so long, while further tasks run
-RESULTS_LATE_S: Final = 0.01  # a task that runs so long holds up nobody's result
-MEMORY_MEASURED_FROM_US: Final = 2000  # a shorter task cannot touch memory worth the system calls
-CHILDREN_FROM_US: Final = 100  # a shorter one has started no process
+RESULT_BATCH_MAX: Final = 32  # maximum number of results in a batch
+RESULT_BATCH_S: Final = 0.002  # maximum age of a batch, checked between tasks
+RESULTS_LATE_S: Final = 0.01  # If a task runs this long, the sender flushes the batch.
+MEMORY_MEASURED_FROM_US: Final = 2000  # A shorter task uses too little memory to be worth measuring.
+CHILDREN_FROM_US: Final = 100  # A shorter task cannot have started a process.
 
 _T = TypeVar("_T")
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class RunnerRuntime:
-    """The tasks of this process. `run_cpu_tasks` is the main thread, `read` the reader thread."""
+    """Runs the tasks of this process. `_run_cpu_tasks` is the main thread, and `_read` the reader thread."""
 
     def __init__(
         self,
@@ -129,9 +130,9 @@ class RunnerRuntime:
         self._cpu_running: RunningAttempt | None = None
         self._writes: WeakValueDictionary[int, RunningAttempt] = WeakValueDictionary()
         """Write tasks by ticket. The reader thread flags them directly, because a step may block the event loop."""
-        self._batch: list[tuple[int, bytes, int]] = []  # results of the main thread that wait for others
+        self._batch: list[tuple[int, bytes, int]] = []  # unsent results of the main thread
         self._batch_lock = threading.Lock()
-        self._has_batch = threading.Event()  # … while the next task runs
+        self._has_batch = threading.Event()  # set when a task starts while results are unsent
         self._io = IoTasks(
             words=page.words,
             run_segment=lambda attempt: segments.run(attempt.loaded, attempt.task, attempt.access),
@@ -253,7 +254,7 @@ class RunnerRuntime:
         return TaskAccess(encryptor, secrets, tenant, links, classifier)
 
     def _take_unstarted(self) -> list[RunningAttempt]:
-        """Take back all CPU tasks that the main thread has not begun; it may begin some meanwhile."""
+        """Remove and return the queued CPU tasks. The main thread may start some of them concurrently."""
         taken: list[RunningAttempt] = []
         with contextlib.suppress(queue.Empty):
             while True:
@@ -263,7 +264,7 @@ class RunnerRuntime:
     def _stop(self, stop: ToStop) -> None:
         running = self._cpu_running
         if running is not None and running.ticket == stop.ticket:
-            running.cancelled = True  # a step may look at it; if not, the node kills this process
+            running.cancelled = True  # If the step ignores this, the node kills the process.
             self._outbox.broker_client.interrupt_secret_waits(stop)
             return
         for attempt in self._take_unstarted():
@@ -307,7 +308,7 @@ class RunnerRuntime:
             self._outbox.send(FromResults(batch))
 
     def _send_late(self) -> NoReturn:
-        """The sender's thread. It is woken for a batch of results at most, not for each."""
+        """Flush delayed results. This is the sender thread, which wakes at most once per batch."""
         while True:
             self._has_batch.wait()
             time.sleep(RESULTS_LATE_S)
@@ -334,7 +335,8 @@ class RunnerRuntime:
         wall_us = (time.monotonic_ns() - started_ns) // 1000
         cpu_us = (time.thread_time_ns() - cpu_before) // 1000
         line = self._report(attempt, outcome, wall_us, cpu_us)
-        words[CPU_TICKET] = 0  # not before: a result that ends the runner is the fault of its task too
+        # Clear this last, so that a result that crashes the runner is also blamed on its task.
+        words[CPU_TICKET] = 0
         return line
 
     # ---- io thread
@@ -343,7 +345,8 @@ class RunnerRuntime:
         self, attempt: RunningAttempt, outcome: SegmentResult | BaseException, wall_us: int, cpu_us: int
     ) -> None:
         if attempt.is_deferred and _may_restart(attempt, outcome):
-            self._outbox.send(FromReturned([attempt.ticket]))  # it comes again when the node has the secret
+            # It is reassigned once the node has the secret.
+            self._outbox.send(FromReturned([attempt.ticket]))
             return
         self._io_results.append(self._report(attempt, outcome, wall_us, cpu_us))
 
@@ -351,12 +354,12 @@ class RunnerRuntime:
         results, self._io_results = self._io_results, []
         self._outbox.send(FromResults(results))
 
-    # ---- both
+    # ---- main thread and io thread
 
     def _report(
         self, attempt: RunningAttempt, outcome: SegmentResult | BaseException, wall_us: int, cpu_us: int
     ) -> tuple[int, bytes, int]:
-        """The line of FromResults for an attempt that is over."""
+        """Clean up after an attempt, and return its entry for `FromResults`."""
         attempt.is_over = True
         if attempt.sockets:
             end_connections(attempt)
@@ -381,7 +384,8 @@ class RunnerRuntime:
             task_input_size(attempt.task),
             sum([full_size(value) for value in outcome.outputs.values()]),
             attempt.calls,
-            tuple(attempt.meters.copy().items()) if attempt.meters else (),  # a thread of the step may go on
+            # Copied, because a step's thread may still run.
+            tuple(attempt.meters.copy().items()) if attempt.meters else (),
             (),
             "" if outcome.usage is None or attempt.access.is_encrypted else outcome.usage.input_hash,
         )
@@ -421,7 +425,10 @@ def _is_write_cancelled() -> bool:
 
 
 def _may_restart(attempt: RunningAttempt, outcome: SegmentResult | BaseException) -> bool:
-    """Has it failed, and certainly before its write? A step may have done without the secret, and gone on."""
+    """Return whether the attempt failed, and certainly did so before its write.
+
+    A step may have handled the missing secret and continued.
+    """
     if not isinstance(outcome, SegmentResult) or outcome.error is None:
         return False
     is_write = attempt.loaded.plan.segments[attempt.task.segment].effect == "write"
@@ -429,7 +436,7 @@ def _may_restart(attempt: RunningAttempt, outcome: SegmentResult | BaseException
 
 
 def protect_failed_result(attempt: RunningAttempt, result: SegmentResult) -> SegmentResult:
-    """Such a result as it may leave this process: its text may hold what a step saw."""
+    """Redact and encrypt a failure from outside the steps, whose message may still contain their data."""
     assert result.error is not None, "a task that failed from outside"
     policy = attempt.loaded.plan.segments[attempt.task.segment].policy
     error = attempt.access.protect_error(_sanitize_error(result.error), policy)
@@ -440,7 +447,7 @@ def protect_failed_result(attempt: RunningAttempt, result: SegmentResult) -> Seg
 
 
 def failed_result(attempt: RunningAttempt, error: BaseException) -> SegmentResult:
-    """The result of a task whose segment raised instead of reporting an error itself."""
+    """Return the result for a segment that raised an exception instead of reporting an error."""
     if attempt.stop is not None:
         return error_result(stop_error(attempt.kind, attempt.stop))
     if isinstance(error, ResultLost):
@@ -461,7 +468,7 @@ def failed_result(attempt: RunningAttempt, error: BaseException) -> SegmentResul
 
 
 def _sanitize_error(error: StepError) -> StepError:
-    """The error as the node can read it: steps raise what they like, texts that are no Unicode or no texts too."""
+    """Make an error safe to encode. Steps can raise errors with invalid Unicode or non-string fields."""
     code, message, kind = (printable(str(text)) for text in (error.code, error.message, error.type))
     return StepError(
         code, message, error.node, bool(error.retryable), kind, printable(error.item), in_doubt=error.in_doubt
@@ -469,7 +476,7 @@ def _sanitize_error(error: StepError) -> StepError:
 
 
 def exit_with_children(status: int) -> NoReturn:
-    """End this process, and what steps have started: a runner leads its own process group."""
+    """Exit, and kill the processes that steps started. A runner leads its own process group."""
     if os.getpgrp() == os.getpid():
         os.killpg(0, signal.SIGKILL)
     os._exit(status)
@@ -493,7 +500,7 @@ def main() -> None:
         formats.preload()  # The other user may have no permission to read this installation.
     try:
         if settings.user is not None and payload_dir:
-            # the way there leads through the node's own directory, which the other user cannot enter
+            # The path leads through the node's directory, which the other user cannot enter.
             payload_dir = f"/proc/self/fd/{os.open(payload_dir, os.O_PATH | os.O_DIRECTORY)}"
         confine(
             parent_pid=settings.parent_pid,
@@ -518,7 +525,7 @@ def main() -> None:
     gc.freeze()
     outbox.send(FromReady(sorted(step_types)))
     payloads: PayloadExchange | None = RunnerPayloads(Path(payload_dir)) if payload_dir else None
-    if settings.is_sandboxed:  # it is blank until here
+    if settings.is_sandboxed:  # The runner is unassigned until this point.
         setup, further = receive_first(inbox, splitter, ToSandboxSetup)
         settings = msgspec.structs.replace(settings, http_clients=setup.http_clients)
         payloads = payload_client.SandboxPayloadClient(outbox)
@@ -531,7 +538,7 @@ def main() -> None:
         http=LazyHttpClient(settings.proxies, is_sandboxed=settings.is_sandboxed),
         step_types=step_types,
         http_clients=settings.http_clients,
-        secrets={},  # those of a task come with it
+        secrets={},  # Each task brings its own.
         ask_secret=fetch_step_secret,
         ask_client=fetch_http_connection,
         call_package=packages,
@@ -544,7 +551,7 @@ def main() -> None:
 
 
 def receive_first(inbox: socket.socket, splitter: FrameSplitter, kind: type[_T]) -> tuple[_T, list[bytes]]:
-    """A frame without a tag, and what came with it. Ends the process when the node is gone before it spoke."""
+    """Return an initial, untagged message and the frames read with it. Exit if the node is gone."""
     while True:
         received = inbox.recv(READ_BYTES)
         if not received:

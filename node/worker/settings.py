@@ -1,4 +1,4 @@
-"""Settings of a worker pool; every bound of it has its default and reason here."""
+"""The settings of a worker pool, with the default and the reason for each limit."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ INHERITED_VARIABLES: Final = (
     "TZ",
     "VIRTUAL_ENV",
 )
-"""What a runner inherits of the node's environment: enough to find programs, zones and certificates, no secrets."""
+"""The variables that a runner inherits: enough to find programs, time zones and certificates, but no secrets."""
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerSettings:
-    """How runners are started and what they may use."""
+    """Controls how runners are started and which resources they may use."""
 
     load: tuple[str, ...] = ()
     """Python modules with custom step types that the runners import."""
@@ -135,7 +135,7 @@ class WorkerSettings:
     """Maximum log output of one attempt. The rest is dropped, and the log says so."""
 
     def scrubbed_environment(self, environment: Mapping[str, str], import_path: list[str]) -> dict[str, str]:
-        """The environment of a runner: ENVIRONMENT_KEPT of `environment`, what settings add, and how to import us."""
+        """Return a runner's environment: `INHERITED_VARIABLES`, the import path, and the configured variables."""
         inherited = {name: environment[name] for name in INHERITED_VARIABLES if name in environment}
         inherited["PYTHONPATH"] = os.pathsep.join(import_path)
         inherited["MALLOC_ARENA_MAX"] = "2"  # glibc reserves 64 MiB of address space per arena
@@ -143,16 +143,16 @@ class WorkerSettings:
 
 
 def helper_process_environment() -> dict[str, str]:
-    """That of another process of our own code: none of the node's secrets, and how to import us."""
+    """Return the environment for a subprocess of our own code, with the import path but no secrets."""
     inherited = {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
     return inherited | {"PYTHONPATH": os.pathsep.join(path or os.getcwd() for path in sys.path)}
 
 
 def slots_auto() -> int:
-    """Runners per node when nothing else is said: one per CPU that this process may use."""
+    """Return the default number of runners: one per CPU that this process may use."""
     return max(1, math.ceil(available_millicpu() / 1000))
 
 
 def language_settings_to_plain(settings: Settings) -> dict[str, Any]:
-    """For the way to a runner; `Settings(**plain)` is the way back."""
+    """Convert the language settings to a dict for a runner. `Settings(**plain)` restores them."""
     return {name: getattr(settings, name) for name in settings.__dataclass_fields__}

@@ -1,8 +1,8 @@
-"""A page of memory that a runner and its node share: what the runner is doing right now, without a message.
+"""A shared memory page that shows the node what a runner is doing, without any messages.
 
-The runner writes, the node reads. Every slot is one aligned 64-bit word, written whole, so a reader sees the old or
-the new value. It outlives the runner: after a SIGKILL the node still reads which task was running. Times are
-CLOCK_MONOTONIC, which all processes of a host share.
+The runner writes and the node reads. Each slot is an aligned 64-bit word that is written atomically. The page outlives
+the runner, so the node can still see which task was running after a SIGKILL. Times use CLOCK_MONOTONIC, which all
+processes of a machine share.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ PAGE_BYTES: Final = 64
 CPU_TICKET: Final = 0  # CPU task that runs now, 0: none. Written after the two below.
 CPU_STARTED_NS: Final = 1
 CPU_LAST_STARTED: Final = 2  # ticket of the newest CPU task that was started; they start in ticket order
-LOOP_TICKET: Final = 3  # I/O task whose turn on the event loop is under way, 0: none
-LOOP_TURN_NS: Final = 4  # when that turn began
+LOOP_TICKET: Final = 3  # I/O task that is running on the event loop now, 0: none
+LOOP_TURN_NS: Final = 4  # when that task was last resumed
 
 
 class SharedPage:
@@ -30,14 +30,14 @@ class SharedPage:
         self.words = self._bytes.cast("Q")
 
     def close(self) -> None:
-        """Unmap; what was read before stays right, `words` must not be used any more."""
+        """Unmap the page. Values that were read stay valid, but `words` must no longer be used."""
         self.words.release()
         self._bytes.release()
         self._map.close()
 
 
 def create_page() -> int:
-    """A descriptor of a new page, all zero; it is inherited by a child only where asked for."""
+    """Create a zeroed page and return its descriptor, which children do not inherit by default."""
     descriptor = open_memory("thaiyyal-runner")
     fix_size(descriptor, PAGE_BYTES)
     return descriptor

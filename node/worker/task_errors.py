@@ -1,4 +1,4 @@
-"""Errors that a task gets from outside its steps (stopped, timed out, too large), in the form of the language's own."""
+"""Builds step errors for failures outside a step's code, such as a stop, a timeout or a size limit."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from typing import Final
 from node.worker.messages import SegmentKind, SegmentResult, StepError, ToStop
 
 _CANCELLED: Final = "CancelledError"
-"""The type of the error `cancelled` when it is ours: an error of the step's own may have that code too."""
+"""The error type that identifies a cancellation by the pool. A step can use the code `cancelled` too."""
 
 
 def make_task_error(
     kind: SegmentKind | None, code: str, message: str, *, retryable: bool = True, type: str = ""
 ) -> StepError:
-    """The error; `kind` names the step, as far as it is known which one of the segment is meant."""
+    """Build a step error. It is attributed to a step only if the segment `kind` has exactly one."""
     if kind is None:
         return StepError(code, message, None, retryable, type)
     node = kind.step_id if kind.steps_total == 1 else None
@@ -21,22 +21,22 @@ def make_task_error(
 
 
 def stop_error(kind: SegmentKind | None, stop: ToStop) -> StepError:
-    """The error of a task that was stopped."""
+    """Return the error for a task that was stopped."""
     if stop.code == "cancelled":
         return make_task_error(kind, stop.code, stop.message, retryable=False, type=_CANCELLED)
     return make_task_error(kind, stop.code, stop.message)
 
 
 def was_cancelled(error: StepError) -> bool:
-    """Was the task stopped, as `stop_error` says it?"""
+    """Return whether the error is a cancellation that `stop_error` built."""
     return error.code == "cancelled" and error.type == _CANCELLED
 
 
 def format_step_message(level: int, step_id: str, message: str) -> str:
-    """The message as the language words it: the original names the step, level 2 has `node` for that."""
+    """Prefix the message with the step ID in language version 1. Version 2 uses the `node` field instead."""
     return f"error executing node {step_id}: {message}" if level == 1 else message
 
 
 def error_result(error: StepError) -> SegmentResult:
-    """The result of a task that ended with this error, and of which nothing else is known."""
+    """Return a result that contains only this error."""
     return SegmentResult(outputs={}, live=(), state=None, timings={}, error=error)

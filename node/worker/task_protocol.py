@@ -1,14 +1,15 @@
-"""What leader and workers say to each other on task links, and the port through which one node says it.
+"""The task protocol between the leader and workers, and the port through which a node speaks it.
 
     leader ──► worker   Lead, Welcome, Refusal, Tasks, CancelAttempts, OutcomesTaken, HeartbeatTaken, GiveBack, GiveUp
     worker ──► leader   Report, Outcomes, Heartbeat, TaskHeartbeats
 
-Every message carries the term of the leader that it is from or for: a worker follows the highest term that it has heard
-of, what bears another one is refused. A `Report` begins an epoch of the worker's session: tasks of an earlier epoch
-that are still on their way are refused, so a report is the whole truth about what the worker has.
+Every message carries the leader's term. A worker follows the highest term that it has seen, and refuses messages with
+any other term. A `Report` starts a new epoch of the worker's session. Tasks from an earlier epoch that are still in
+transit are refused, so a report is a complete list of the worker's tasks.
 
-Arrays with integer tags in msgpack; new fields go to the end and have defaults. A frame that does not decode is counted
-and dropped: the sender speaks another version, and hears about it by what does not happen.
+Messages are msgpack arrays with integer tags. New fields go at the end and have defaults. A frame that does not decode,
+because the sender runs another version, is counted and dropped without a reply. `may_send` authorizes each message by
+its class name.
 """
 
 from __future__ import annotations
@@ -29,13 +30,13 @@ from node.worker.messages import TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
 log = logging.getLogger(__name__)
 
 FRAME_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Of one frame with several tasks or outcomes: bigger ones are split. A heartbeat waits for no more than this."""
+"""The size at which a frame of tasks or outcomes is split. This limits how long a heartbeat is delayed."""
 SINGLE_BYTES_MAX: Final = 31 * 1024 * 1024
-"""Of one task or outcome alone in its frame: what a task link carries (32 MiB), with room for the rest of it."""
+"""The maximum size of one task or outcome: the transport's limit of 32 MiB, less a margin for overhead."""
 
 
 class WorkerInfo(Struct, frozen=True, array_like=True, kw_only=True):
-    """What a node says of itself; becomes its member record."""
+    """A node's description of itself, which becomes its member record."""
 
     address: str  # host:port of the cluster port
     api_address: str
@@ -44,13 +45,16 @@ class WorkerInfo(Struct, frozen=True, array_like=True, kw_only=True):
     slots: int
     queues: list[str] | None = None  # None: every queue
     labels: dict[str, str] = {}
-    level: int = 1  # the highest feature level that it speaks
-    means: WorkerCapabilities | None = None  # no part of its record; earlier releases tell none
+    level: int = 1  # the highest feature level that it supports
+    means: WorkerCapabilities | None = None  # not stored in the record; older releases omit it
     offer: ResourceOffer | None = None  # None: it takes no step with `resources`
 
 
 class Lead(Struct, frozen=True, array_like=True, tag=1):
-    """I lead in this term: report what you have. Sent on taking office, on each new link, and to who is not known."""
+    """Announces the leader of a term, and requests a `Report`.
+
+    It is sent after an election, on each new peer connection, and to unknown workers.
+    """
 
     term: int
     leader_id: str
@@ -59,53 +63,53 @@ class Lead(Struct, frozen=True, array_like=True, tag=1):
 
 
 class Welcome(Struct, frozen=True, array_like=True, tag=2):
-    """It is committed that this session is up, and whatever earlier sessions had is settled: tasks may follow."""
+    """Confirms that the session is committed and earlier sessions are settled. Tasks may follow."""
 
     term: int
     epoch: int
 
 
 class Refusal(Struct, frozen=True, array_like=True, tag=3):
-    """This node gets no tasks."""
+    """Tells a worker that it will get no tasks, and why."""
 
     term: int
     reason: str
 
 
 class Tasks(Struct, frozen=True, array_like=True, tag=4):
-    """Run these; each ends in an outcome."""
+    """Assigns tasks to a worker. Each of them ends with an outcome."""
 
     term: int
     epoch: int
     tasks: list[TaskFrame]
-    vault: int = 0  # who has applied the log up to this entry knows the keys and secrets that these need
+    vault: int = 0  # The log index that a node must have applied to know the keys and secrets of these tasks.
 
 
 class CancelAttempts(Struct, frozen=True, array_like=True, tag=5):
-    """Stop these; their outcomes still come. Unknown ones: nothing."""
+    """Tells a worker to stop attempts. Their outcomes are still sent, and unknown attempts are ignored."""
 
     term: int
     attempts: list[TaskKey]
-    gently: bool = False  # another worker has them too: nothing else may suffer for it
+    gently: bool = False  # Another worker runs them too, so no other task may be harmed.
 
 
 class OutcomesTaken(Struct, frozen=True, array_like=True, tag=6):
-    """What these batches say has taken effect in the replicated state: forget them."""
+    """Acknowledges outcome batches that the replicated state has applied, so the worker can drop them."""
 
     term: int
     numbers: list[int]
 
 
 class HeartbeatTaken(Struct, frozen=True, array_like=True, tag=7):
-    """After a heartbeat arrived, a majority of the voters confirmed that the sender of this leads."""
+    """Acknowledges a heartbeat. After it arrived, a majority of the voters confirmed the sender as leader."""
 
     term: int
     epoch: int
     echo: float  # Heartbeat.sent_at
     time: float  # cluster time
     level: int = 1  # feature level of the cluster
-    vault: int = 0  # as of Tasks: for attempts that run already
-    rests: bool = False  # nothing goes on in the cluster: a worker without tasks may take `rest_heartbeat_s`
+    vault: int = 0  # as in `Tasks`, for attempts that are already running
+    rests: bool = False  # The cluster is idle, so a worker without tasks may use `rest_heartbeat_s`.
 
 
 class GiveBack(Struct, frozen=True, array_like=True, tag=8):
@@ -120,38 +124,42 @@ class GiveBack(Struct, frozen=True, array_like=True, tag=8):
 
 
 class GiveUp(Struct, frozen=True, array_like=True, tag=9):
-    """You leave, and these are not yours any more: stop them, at no cost to others. From feature level 14 on."""
+    """Tells a leaving worker to stop reassigned attempts without harming others. Requires feature level 14."""
 
     term: int
     attempts: list[TaskKey]
 
 
 class HeartbeatTakenFar(HeartbeatTaken, frozen=True, array_like=True, tag=10):
-    """The same in a cluster that stands in several regions. From feature level 19 on."""
+    """Acknowledges a heartbeat in a multi-region cluster. Requires feature level 19."""
 
-    longer_s: float = 0.0  # than a lease is otherwise; every leader waits for that (leader/leases.py)
+    # The lease extension, which every leader waits out (node/coordinator/leader/workers/leases.py).
+    longer_s: float = 0.0
 
 
 class Misplaced(Refusal, frozen=True, array_like=True, tag=11):
-    """The cluster does not have this node where it says to stand: it ends. From feature level 19 on."""
+    """Tells a node to exit because its declared location differs from the cluster's record.
+
+    Requires feature level 19.
+    """
 
 
 class Report(Struct, frozen=True, array_like=True, tag=20):
-    """Everything that a worker has. `accepted`: a leader has welcomed this session before."""
+    """Lists all attempts of a worker. `accepted` means that a leader has welcomed this session before."""
 
     term: int
-    session: str  # made anew with each start of the process
+    session: str  # new for each start of the process
     epoch: int
     accepted: bool
     capacity: int
     info: WorkerInfo
     running: list[TaskKey]
-    ended: list[TaskKey]  # outcomes that no leader has taken; they follow
-    left_s: float | None = None  # it is stopping, and what runs has so long
+    ended: list[TaskKey]  # unacknowledged outcomes, which are sent next
+    left_s: float | None = None  # while draining: the time left for running tasks
 
 
 class Outcomes(Struct, frozen=True, array_like=True, tag=21):
-    """Attempts that ended. Kept and sent again, to whoever leads then, until it is taken."""
+    """A batch of ended attempts. It is resent to the current leader until it is acknowledged."""
 
     term: int
     number: int
@@ -159,20 +167,20 @@ class Outcomes(Struct, frozen=True, array_like=True, tag=21):
 
 
 class Heartbeat(Struct, frozen=True, array_like=True, tag=22):
-    """The worker lives. `sent_at` is of its own clock and means nothing to others."""
+    """A worker's heartbeat. `sent_at` is on the worker's own clock, and means nothing to other nodes."""
 
     term: int
     epoch: int
     sent_at: float
     capacity: int
     running: int
-    slots: int = 0  # runners, as they are now; 0: not told, those of the report count
-    busy: float | None = None  # how many of them, in the mean (node/worker/load.py)
-    left_s: float | None = None  # as of Report
+    slots: int = 0  # current number of runners; if 0, the report's value applies
+    busy: float | None = None  # average number of busy runners
+    left_s: float | None = None  # as in `Report`
 
 
 class TaskHeartbeats(Struct, frozen=True, array_like=True, tag=23):
-    """Signs of life of attempts."""
+    """A batch of heartbeats from running attempts."""
 
     term: int
     heartbeats: list[TaskHeartbeat]
@@ -199,7 +207,7 @@ _decoder: Final[msgspec.msgpack.Decoder[TaskMessage]] = msgspec.msgpack.Decoder(
 
 
 def decode(frame: bytes) -> TaskMessage:
-    """Raises msgspec.DecodeError for what `encode` did not make."""
+    """Decode a message. Raises `msgspec.DecodeError` if the frame is invalid."""
     return _decoder.decode(frame)
 
 
@@ -207,11 +215,13 @@ OnFrames = Callable[[str, list[bytes]], None]
 
 
 class TaskTransport(Protocol):
-    """A network of task links: the mesh, or a simulated one."""
+    """The peer connections that carry task messages: the mesh, or a simulated network."""
 
     def send(self, peer: str, frame: bytes) -> bool:
-        """Queue a frame; False: there is no link, or no room, and it certainly is not sent. Frames of one link arrive
-        in order, each at most once, and none is missing before one that arrives."""
+        """Queue a frame. Return False, having sent nothing, if the peer is disconnected or the queue is full.
+
+        The frames of one connection arrive in order, at most once each, and without gaps.
+        """
         ...
 
     def handle(
@@ -221,37 +231,39 @@ class TaskTransport(Protocol):
         on_up: Callable[[str], None],
         on_down: Callable[[str, str], None],
     ) -> None:
-        """Whom to tell. No frame of a link comes after it was said to be down."""
+        """Register the callbacks. A connection delivers no frames after `on_down`."""
         ...
 
     def peers_up(self) -> Sequence[str]:
-        """Who is linked now."""
+        """Return the connected peers."""
         ...
 
     def role_of(self, peer: str) -> NodeRole | None:
-        """What a linked node may be at most, as its certificate says; None without TLS."""
+        """Return the highest role that the peer's certificate allows, or None without TLS."""
         ...
 
 
 class TaskMessageListener(Protocol):
-    """One side of the conversation: a worker's agent, or the leader's."""
+    """One side of the task protocol: a worker's agent, or the leader."""
 
     def on_message(self, peer: str, message: TaskMessage) -> None:
-        """From this node or, by its link, from another one."""
+        """Handle a message from this node or from a peer."""
         ...
 
     def on_up(self, peer: str) -> None:
-        """A link is there."""
+        """Handle a new peer connection."""
         ...
 
     def on_down(self, peer: str, reason: str) -> None:
-        """It is not any more."""
+        """Handle the loss of a peer connection."""
         ...
 
 
 class TaskPort:
-    """One node's way into the network. What it says to itself takes no link and is not encoded: it arrives in the next
-    turn of the loop, in order."""
+    """Sends and receives the task messages of one node.
+
+    Messages to the node itself skip the network and are not encoded. They arrive in order, in the next loop iteration.
+    """
 
     def __init__(self, node_id: str, links: TaskTransport) -> None:
         self.node_id = node_id
@@ -263,19 +275,19 @@ class TaskPort:
         links.handle(on_frames=self._on_frames, on_up=self._on_up, on_down=self._on_down)
 
     def serve_agent(self, agent: TaskMessageListener) -> None:
-        """Who gets what leaders say."""
+        """Set the listener for messages from leaders."""
         self._agent = agent
 
     def serve_leader(self, leader: TaskMessageListener) -> None:
-        """Who gets what workers say; on nodes that can lead."""
+        """Set the listener for messages from workers, on a node that can become leader."""
         self._leader = leader
 
     def peers_up(self) -> Sequence[str]:
-        """Who is linked now; this node itself is not among them."""
+        """Return the connected peers, excluding this node."""
         return self._transport.peers_up()
 
     def send(self, peer: str, message: TaskMessage) -> bool:
-        """See TaskLinks.send."""
+        """Send a message to a peer or to this node. The result is as for `TaskTransport.send`."""
         if peer != self.node_id:
             return self._transport.send(peer, encode(message))
         if not self._to_self:
@@ -284,7 +296,7 @@ class TaskPort:
         return True
 
     def send_encoded(self, peer: str, frame: bytes) -> bool:
-        """The same for a message that is encoded already; to others only."""
+        """Send an already encoded message. `peer` must be another node."""
         return self._transport.send(peer, frame)
 
     def _deliver_to_self(self) -> None:

@@ -1,7 +1,7 @@
 """Asking a node one thing by its route and by its field of GraphQL, and telling where the answers differ.
 
-Arguments and properties have the names of the HTTP API here. Of node/graphql only the text of the schema is used: how
-names and values are translated is said once more, so that a mistake there is none here.
+Arguments and properties have the names of the HTTP API here. Of node/features/graphql/resolver only the text of the
+schema is used: how names and values are translated is said once more, so that a mistake there is none here.
 """
 
 from __future__ import annotations

@@ -58,12 +58,10 @@ def test_the_only_cipher_is_aes_gcm_of_the_cryptography_package() -> None:
 
 
 def test_no_broken_hash_is_used() -> None:
-    assert (
-        having(python(), "md5(", "MD5(", '"md5"', "sha1(", "SHA1(", '"sha1"')
-        == {
-            "node/features/audit/log/verification/timestamp_verifier.py"  # RFC 3161 identifies the signer's certificate by its SHA-1 hash.
-        }
-    )
+    assert having(python(), "md5(", "MD5(", '"md5"', "sha1(", "SHA1(", '"sha1"') == {
+        # RFC 3161 identifies the signer's certificate by its SHA-1 hash.
+        "node/features/audit/log/verification/timestamp_verifier.py"
+    }
 
 
 def test_the_console_makes_no_markup_of_texts_and_listens_to_no_other_window() -> None:

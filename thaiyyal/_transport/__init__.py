@@ -1,0 +1,6 @@
+"""The private HTTP layer of the client.
+
+Start with `connection.py`, which sends requests and retries them. `endpoints.py` finds credentials through
+`credentials.py` and `login_store.py`. `failover.py` and `liveness.py` handle region outages. `payloads.py` transfers
+large values, `aborted_uploads.py` closes rejected uploads, and `pending.py` tracks open requests.
+"""

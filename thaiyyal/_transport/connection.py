@@ -1,4 +1,7 @@
-"""The way to a cluster: which node is asked, and when a call is repeated, as the docstring of `client.py` promises."""
+"""The HTTP connection to a cluster: node selection, retries and overload control.
+
+`thaiyyal/client.py` describes this behaviour for users.
+"""
 
 from __future__ import annotations
 
@@ -35,16 +38,16 @@ from thaiyyal.files import File, from_json, to_json
 log = logging.getLogger("thaiyyal.connection")
 
 DEFAULT_ADDRESS: Final = "http://127.0.0.1:7410"
-# Answers beyond this are not read: a result of the engine has at most 64 MiB.
+# Larger responses are not read. An execution result has at most 64 MiB.
 _response_bytes_max: Final = 256 * 1024 * 1024
-# A line of an event stream; a message of a subscription has up to 32 MiB.
+# The longest line of an event stream. A subscription message has up to 32 MiB.
 _event_bytes_max: Final = 33 * 1024 * 1024
-_REASON_NEEDED: Final = b", reason needed]"  # the end of such a mask
+_REASON_NEEDED: Final = b", reason needed]"  # the end of a mask that passing `why` would lift
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetrySettings:
-    """When the client repeats a call. Repeats end at whichever bound comes first."""
+    """The retry settings of the client. Retries stop at whichever limit is reached first."""
 
     attempts_max: int = 8
     """Maximum attempts per call; 1 disables retries. With the default delays, retries last about 6 s, which outlasts an
@@ -73,18 +76,21 @@ class RetrySettings:
 
 
 ChangeRequestCallback = Callable[[WaitsForAgreement, str, str, Callable[[], Awaitable[Any]]], Awaitable[Any]]
-"""Gives the answer of a call that waits for others, from its method, its path, and what sends it again (held.py)."""
+"""A callback that returns the eventual response of a call that needs approval.
+
+It receives the error, the method, the path, and a function that resends the request.
+"""
 
 
 class TransientFailure(NamedTuple):
-    """An error inside of an answer that may be better soon. `definite`: the call has certainly changed nothing."""
+    """A retryable error inside a successful HTTP response. `definite` means that the call had no effect."""
 
     error: ApiError
     definite: bool
 
 
 class ClusterConnection:
-    """Owns a pool of connections, and knows which address to ask."""
+    """Owns the connection pool, and chooses the node for each request."""
 
     def __init__(
         self,
@@ -117,9 +123,7 @@ class ClusterConnection:
         )
         self._failover = RegionFailover(rest_s=self._retry.rest_s, look_s=self._retry.home_s)
         self._home_probe: asyncio.Task[None] | None = None
-        self._is_multi_region: bool | None = (
-            None  # does the cluster have several regions? None: no node has said
-        )
+        self._is_multi_region: bool | None = None  # None until a node has responded
         self._liveness = HostLivenessMonitor(
             self._addresses.all,
             late_s=self._retry.late_s,
@@ -136,7 +140,7 @@ class ClusterConnection:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """All of them, as `normal_address` writes them."""
+        """The configured addresses, in the form that `normalize_address` returns."""
         return self._addresses.all
 
     async def call_with_token(self, token: str, method: str, path: str) -> None:
@@ -171,16 +175,18 @@ class ClusterConnection:
         not_repeated: str | None = None,
         passing: Callable[[Any], TransientFailure | None] | None = None,
     ) -> Any:
-        """One call, repeated as the module's docstring says. Most are safe to repeat: reads are, starts carry
-        a key, and registering, cancelling and validating the same thing twice changes nothing more. Of the others
-        (`repeatable` false) only errors are repeated that say that nothing happened. A refusal for the limit
-        `not_repeated` is raised at once. A File is sent as it is, anything else as JSON.
+        """Send a request with retries and failover, and return the decoded response.
 
-        `repeatable` may be a function, which is asked when it matters. `passing` looks into an answer that is a success
-        to HTTP: what it finds there is treated as a refusal.
+        A `File` body is sent unchanged, and any other body as JSON.
 
-        Every change goes under a key, so that its repeats are one request where it has to wait for others. A key that
-        the body has must be given as `key`, too: a node refuses two that differ.
+        Most calls are safe to retry: reads have no effect, starts have an idempotency key, and registering, cancelling
+        and validating are idempotent. If `repeatable` is false, only errors that prove that nothing happened are
+        retried. It can also be a function, which is called when the outcome is unknown. An error whose `limit` equals
+        `not_repeated` is raised immediately. `passing` inspects a successful response, and a failure that it returns is
+        treated as a rejection.
+
+        Every write gets an idempotency key, so that its retries create only one change request. If the body contains a
+        key, also pass it as `key`, because a node rejects two different keys.
         """
         if key is None and method != "GET":
             key = secrets.token_hex(12)
@@ -223,7 +229,7 @@ class ClusterConnection:
         failures = wave = 0
         window = self._window if method == "POST" and _needs_admission(path) else None
         candidates = FailoverCandidates()
-        cut_off: ClientError | None = None  # its own region's word, or that the outcome is unknown
+        cut_off: ClientError | None = None  # the home region's error, or that of an in-doubt write
         is_in_doubt = False
         while True:
             address = self._choose(candidates) if fail_over else self._addresses.first
@@ -263,10 +269,8 @@ class ClusterConnection:
                 if not is_in_doubt and (not is_own or _suggested_addresses(repeat.error)):
                     is_in_doubt = not repeat.definite and method != "GET"
                     cut_off = repeat.error if is_own or is_in_doubt else cut_off
-                is_reachable = not repeat.change_address  # a 429, of a node that takes changes
-                failures += (
-                    is_own or is_reachable
-                )  # the others are asked once for each time that they are named
+                is_reachable = not repeat.change_address  # a 429, so the node accepts writes
+                failures += is_own or is_reachable  # failover addresses are tried once for each suggestion
                 delay = self._delay_s(failures, repeat.retry_after_s)
                 if failures >= self._retry.attempts_max or time.monotonic() + delay > deadline:
                     preferred_error = cut_off if is_in_doubt or not (is_own or is_reachable) else None
@@ -276,7 +280,7 @@ class ClusterConnection:
                 if repeat.change_address and fail_over:
                     self._record_failure(address, candidates, repeat.error)
                     if candidates.left or failures < len(self._addresses):
-                        continue  # the others have not been asked yet
+                        continue  # try the remaining addresses without a delay
             except (ApiError, WaitsForAgreement):
                 if address not in self._addresses.all:
                     self._record_response(address, candidates)
@@ -287,7 +291,7 @@ class ClusterConnection:
             await asyncio.sleep(delay)
 
     def _choose(self, candidates: FailoverCandidates) -> str:
-        """Where the next attempt goes."""
+        """Return the address for the next attempt."""
         now = time.monotonic()
         if self._failover.is_time_to_look(now) and (self._home_probe is None or self._home_probe.done()):
             self._home_probe = asyncio.create_task(self._probe_home(), name="thaiyyal.home")
@@ -296,7 +300,7 @@ class ClusterConnection:
         return candidates.left.pop(0) if candidates.left else self._addresses.choose(now)
 
     def _needs_liveness_check(self, address: str, *, waits: bool) -> bool:
-        """With its region, while there is another address to ask."""
+        """Return whether the address could fail with its whole region, and there is another one to try."""
         is_multi_region = self._is_multi_region if self._is_multi_region is not None else not waits
         return is_multi_region and self._addresses.all != (address,)
 
@@ -313,7 +317,7 @@ class ClusterConnection:
             )
 
     def _record_failure(self, address: str, candidates: FailoverCandidates, error: BaseException) -> None:
-        """Let it rest; where it is one of the client's own and names others, these are next."""
+        """Put a failed address in cooldown. If it is a configured one and suggests others, try those next."""
         now = time.monotonic()
         if address not in self._addresses.all:
             self._failover.failed(address, now, has_answered=isinstance(error, ApiError))
@@ -325,7 +329,7 @@ class ClusterConnection:
             candidates.left = self._failover.awake(self._endpoints.follow(address, suggested), now)
 
     async def _probe_home(self) -> None:
-        """Calls go on elsewhere meanwhile."""
+        """End the region failover if a configured node is ready. Calls stay failed over during the probe."""
         for address in self._addresses.all:
             with suppress(_Repeatable, ClientError):
                 await self._attempt(address, "GET", "/readyz", {}, None, "", 0.0, None)
@@ -334,8 +338,8 @@ class ClusterConnection:
                 return
 
     def _delay_s(self, failures: int, retry_after_s: float) -> float:
-        """Not all clients at the same moment, also when all were told the same Retry-After."""
-        return retry_after_s + retry_delay_s(failures, self._retry, random.random())  # noqa: S311 - of delays
+        """Return the retry delay, with jitter so that clients with the same `Retry-After` do not retry together."""
+        return retry_after_s + retry_delay_s(failures, self._retry, random.random())  # noqa: S311 - jitter
 
     async def _attempt(
         self,
@@ -358,7 +362,7 @@ class ClusterConnection:
         try:
             endpoint: Endpoint | None = await self._endpoint(address, path)
             while endpoint is not None:
-                stream = None if data is None else io.BytesIO(data)  # a big body goes out in pieces
+                stream = None if data is None else io.BytesIO(data)  # a large body is sent in chunks
                 async with (
                     self._liveness.over(address) if is_watched else nullcontext(),
                     self._get_session().request(
@@ -369,7 +373,7 @@ class ClusterConnection:
                         headers=endpoint.headers | headers,
                         timeout=timeout,
                         ssl=endpoint.ssl,
-                        allow_redirects=False,  # they take the token along to nobody, and make a GET of a POST
+                        allow_redirects=False,  # a redirect would drop the token and turn a POST into a GET
                     ) as response,
                 ):
                     content = await _read_body(response)
@@ -389,9 +393,8 @@ class ClusterConnection:
                 and address not in self._addresses.all
                 and isinstance(refusal, ApiError)
             ):
-                raise _Repeatable(
-                    refusal, 0.0, change_address=True, definite=True
-                )  # it lets in by other means
+                # the failover node uses different credentials
+                raise _Repeatable(refusal, 0.0, change_address=True, definite=True)
             raise refusal
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as cause:
             self._endpoints.forget(address)
@@ -401,7 +404,10 @@ class ClusterConnection:
             ) from cause
 
     async def _endpoint(self, address: str, path: str) -> Endpoint:
-        """The way to a node; a login whose token ends soon gets another one before. Raises ApiError and _Repeatable."""
+        """Return the endpoint of a node, after renewing a login token that expires soon.
+
+        Raises `ApiError` or `_Repeatable`.
+        """
         endpoint = self._endpoints.to(address)
         if endpoint.login is None or not endpoint.login.is_ending or path.startswith("/v1/login"):
             return endpoint
@@ -449,9 +455,11 @@ class ClusterConnection:
         body: Any = None,
         key: str = "",
     ) -> AsyncIterator[bytes]:
-        """The body of an answer, part by part. Only its beginning is repeated: a part is never given twice.
+        """Stream a response body in chunks.
 
-        With `body` it is a POST, under `key`; that may raise WaitsForAgreement."""
+        Retries stop once the response has started, so no chunk is delivered twice. With `body`, this sends a POST with
+        the idempotency key `key`, which can raise `WaitsForAgreement`.
+        """
         with self.pending.track("GET" if body is None else "POST", path) as request:
             async with aclosing(self._parts(request, query, on_headers, body, key)) as parts:
                 async for part in parts:
@@ -527,10 +535,13 @@ class ClusterConnection:
         body: Any = None,
         last_id: str | None = None,
     ) -> AsyncGenerator[tuple[str, dict[str, Any]]]:
-        """(kind, data) of server-sent events, ("", {}) when the node says that it is still there, ("end", {}) when
-        nothing will come any more. Raises ApiError; aiohttp's errors when the node is to be left.
+        """Stream server-sent events as `(kind, data)` pairs.
 
-        With `body` it is a POST. `last_id`: of the event behind which the stream goes on."""
+        A keep-alive is `("", {})`, and the end of the stream is `("end", {})`. With `body`, the request is a POST.
+        `last_id` resumes the stream after that event.
+
+        Raises `ApiError` for a rejection, and an aiohttp error if the caller should try another node.
+        """
         with self.pending.track("GET" if body is None else "POST", path, is_long_poll=True):
             async with aclosing(self._events(address, path, query, body, last_id)) as events:
                 async for event in events:
@@ -567,17 +578,17 @@ class ClusterConnection:
                 self._is_multi_region = "X-Thaiyyal-Region" in response.headers
             is_renewed = response.status == 401 and self._endpoints.newer(address, endpoint) is not None
             if response.status < 300 and address not in self._addresses.all:
-                self._record_response(
-                    address, FailoverCandidates("")
-                )  # what it shows is not to be unseen at home
+                # stay here, so that later reads are not staler
+                self._record_response(address, FailoverCandidates(""))
             while not is_renewed:
-                async with self._monitor_stream(address):  # not over the yield: there the reader's code runs
+                # excludes the yield, which runs the consumer's code
+                async with self._monitor_stream(address):
                     event = await anext(incoming, None)
                 if event is None:
                     break
                 self.owes_reason |= _REASON_NEEDED.decode() in repr(event)
                 yield event
-        if is_renewed:  # the node was started anew
+        if is_renewed:  # the node has restarted with a new credential
             async with aclosing(self._events(address, path, query, body, last_id)) as events:
                 async for event in events:
                     yield event
@@ -588,20 +599,23 @@ class ClusterConnection:
         )
 
     def patience(self) -> RetryBudget:
-        """For what is sent again although the call itself was answered."""
+        """Return a retry budget for items that must be resent although their request succeeded."""
         return RetryBudget(self._retry)
 
     def choose(self, failures: StreamFailures) -> str:
-        """The address for the next stream."""
+        """Return the address for the next attempt to open a stream."""
         return self._choose(failures.detour)
 
     async def pause(self, failures: int) -> None:
-        """Before a stream is asked for again that was lost so many times in a row."""
-        await asyncio.sleep(retry_delay_s(failures, self._retry, random.random()))  # noqa: S311 - of delays
+        """Back off before reconnecting a stream that has failed `failures` times in a row."""
+        await asyncio.sleep(retry_delay_s(failures, self._retry, random.random()))  # noqa: S311 - jitter
 
     def lost(self, address: str, failures: StreamFailures, error: BaseException) -> None:
-        """A stream broke: the next one goes elsewhere. What it follows goes on without us, so a node has `total_max_s`
-        to come back; then it raises Unreachable."""
+        """Record that a stream broke, so that the next attempt uses another address.
+
+        The observed work continues without the client, so nodes get `total_max_s` to come back. After that, this raises
+        `Unreachable`.
+        """
         now = time.monotonic()
         failures.add(now)
         unreachable = self._unreachable_error(error)
@@ -613,7 +627,7 @@ class ClusterConnection:
             else failures.in_a_row >= self._retry.attempts_max
         ):
             raise unreachable from error
-        if failures.in_a_row == len(self._addresses) + 1:  # each was asked since it broke
+        if failures.in_a_row == len(self._addresses) + 1:  # every address has been tried since the break
             log.warning("%s; trying again for up to %.0f s", unreachable, self._retry.total_max_s)
         self._endpoints.forget(address)
         self._record_failure(
@@ -638,21 +652,21 @@ class ClusterConnection:
 
 @dataclass(slots=True)
 class StreamFailures:
-    """Of one stream, since it last brought something. `since`: when the first of them was."""
+    """Counts a stream's failures since it last delivered data. `since` is the time of the first one."""
 
     in_a_row: int = 0
     since: float = 0.0
     detour: FailoverCandidates = field(default_factory=FailoverCandidates)
 
     def add(self, now: float) -> None:
-        """It broke, or could not be had."""
+        """Record that the stream broke or could not be opened."""
         if not self.in_a_row:
             self.since = now
         self.in_a_row += 1
 
 
 class RetryBudget:
-    """Rests between repeats, each longer, until one of the bounds of the settings is reached."""
+    """Applies exponential backoff until a limit of the `RetrySettings` is reached."""
 
     def __init__(self, settings: RetrySettings) -> None:
         self._settings = settings
@@ -660,9 +674,9 @@ class RetryBudget:
         self._deadline = time.monotonic() + settings.total_max_s
 
     async def rest(self, retry_after_s: float) -> bool:
-        """Not before `retry_after_s`. False, and at once, when it is to be given up."""
+        """Sleep for at least `retry_after_s` and return True, or return False at once if the budget is spent."""
         self._failures += 1
-        delay = retry_after_s + retry_delay_s(self._failures, self._settings, random.random())  # noqa: S311 - of delays
+        delay = retry_after_s + retry_delay_s(self._failures, self._settings, random.random())  # noqa: S311 - jitter
         if self._failures >= self._settings.attempts_max or time.monotonic() + delay > self._deadline:
             return False
         await asyncio.sleep(delay)
@@ -670,17 +684,17 @@ class RetryBudget:
 
 
 class ConcurrencyWindow:
-    """How many calls may be under way at once: additive increase, multiplicative decrease.
+    """Limits concurrent calls with additive increase and multiplicative decrease (AIMD).
 
-    `async with window:` waits for room, first come, first served. A wave of refusals halves it once: calls that had
-    begun before it was narrowed do not narrow it again. Of one event loop.
+    `async with window:` waits for a slot in FIFO order. A burst of rejections halves the window only once, because
+    calls that started before it was narrowed do not narrow it again. Use it from a single event loop.
     """
 
     def __init__(self, most: int) -> None:
         self.size = float(max(most, 1))
         self.under_way = 0
         self._size_max = self.size
-        self.wave = 0  # how often it was narrowed
+        self.wave = 0  # number of times that the window was narrowed
         self._waiting: deque[asyncio.Future[None]] = deque()
 
     async def __aenter__(self) -> ConcurrencyWindow:
@@ -714,22 +728,23 @@ class ConcurrencyWindow:
                 turn.set_result(None)
 
     def widen(self) -> None:
-        """A call was taken: one more at once after as many as fit now."""
+        """Record an accepted call. The window grows by one for each full window of accepted calls."""
         if self.size < self._size_max:
             self.size = min(self._size_max, self.size + 1.0 / self.size)
             self._wake()
 
     def narrow(self, wave: int) -> None:
-        """A call that began in this wave was refused for overload."""
+        """Halve the window after an overload rejection, unless the call started in an earlier wave."""
         if wave == self.wave:
             self.wave += 1
             self.size = max(1.0, min(self.size, self.under_way + 1.0) / 2.0)
 
 
 class AddressSelector:
-    """Which address to ask: the one that answered last; while it rests, the next in order that does not.
+    """Chooses the address for each request, and prefers the one that responded last.
 
-    When all rest, the one whose rest ends first. Calls under way that fail together move the choice once, not each.
+    If that address is in cooldown, the next available one is used. If all are in cooldown, the one that recovers first
+    is used. Concurrent calls that fail together advance the choice only once.
     """
 
     def __init__(self, addresses: Sequence[str], rest_s: float) -> None:
@@ -746,7 +761,7 @@ class AddressSelector:
         return self.all[0]
 
     def choose(self, now: float) -> str:
-        """Where the next call goes."""
+        """Return the address for the next call."""
         in_order = self.all[self._current :] + self.all[: self._current]
         available = [address for address in in_order if self._cooldown_until[address] <= now]
         chosen = (
@@ -756,16 +771,16 @@ class AddressSelector:
         return chosen
 
     def failed(self, address: str, now: float) -> None:
-        """Let it rest."""
+        """Put an address in cooldown."""
         self._cooldown_until[address] = now + self._cooldown_s
 
     def answered(self, address: str) -> None:
-        """It need not rest any more."""
+        """End the cooldown of an address."""
         self._cooldown_until[address] = 0.0
 
 
 def retry_delay_s(failures: int, settings: RetrySettings, chance: float) -> float:
-    """Full jitter: a random part of first * 2^(failures - 1), capped. `chance` is from 0 to 1."""
+    """Return a full-jitter delay: the fraction `chance` (0 to 1) of the capped exponential backoff."""
     ceiling: float = settings.delay_first_s * 2.0 ** min(max(failures, 1) - 1, 30)
     return min(settings.delay_max_s, ceiling) * chance
 
@@ -774,9 +789,11 @@ _HOST_PORT: Final = re.compile(r"(\[[^\s/?#@\]]+\]|[^\s:/?#@\\\[\]]+)(?::([0-9]{
 
 
 def normalize_address(address: str) -> str:
-    """`host`, `host:port` or a URL as a URL with a port: https:// but for this machine, as nodes speak unless told
-    otherwise. Nodes listen on 7410; `https://host` alone is a proxy's, and means 443. Below a path is a proxy, too.
-    `7420` alone is a port of this machine. Raises ValueError for anything else.
+    """Convert `host`, `host:port`, a port or a URL to a URL with an explicit port.
+
+    As on nodes, the scheme defaults to HTTPS, or to HTTP for this machine. The port defaults to 7410, but
+    `https://host` is assumed to be a proxy on port 443. A path also indicates a proxy. A bare number is a local port.
+    Anything else raises `ValueError`.
     """
     text = address.strip()
     if re.fullmatch(r"[0-9]+", text, re.ASCII):
@@ -793,7 +810,7 @@ def normalize_address(address: str) -> str:
     elif found[2] and not 0 < int(found[2]) < 65536:
         problem = "ports are from 1 to 65535"
     if found is None or problem:
-        shown = re.sub(r"[^/@]*@", "…@", re.split(r"[?#]", address)[0])  # what is left out may be a secret
+        shown = re.sub(r"[^/@]*@", "…@", re.split(r"[?#]", address)[0])  # the omitted parts may be secret
         raise ValueError(f"{shown!r} is no address of a node; {problem}")
     host = found[1]
     port = found[2] or ("443" if scheme.lower() == "https" else "7410")
@@ -809,33 +826,36 @@ class _Repeatable(Exception):
         self.error = error
         self.retry_after_s = retry_after_s
         self.change_address = change_address
-        self.definite = definite  # certainly nothing happened
+        self.definite = definite  # the request certainly had no effect
         self.is_overload = isinstance(error, ApiError) and error.status == 429
 
 
 class _StreamRefused(aiohttp.ClientConnectionError):
-    """The node is to be left; its `problem` may say for which others."""
+    """Raised if a stream must move to another node. `problem` may suggest which."""
 
     def __init__(self, text: str, problem: ApiError) -> None:
         super().__init__(problem.detail if problem.elsewhere else text)
         self.problem = problem
 
 
-# What may be better soon. Nodes say 429 and 503; 502 and 504 are those of a proxy that has no answer of a node.
+# Nodes send 429 and 503. A proxy sends 502 and 504 when it gets no response from a node.
 _RETRYABLE_STATUSES: Final = (429, 502, 503, 504)
-# Of their codes, those that say that nothing was accepted.
+# The retryable error codes that guarantee that the request had no effect.
 NO_EFFECT_CODES: Final = frozenset({"not_leader", "unavailable", "key_missing", "overloaded"})
 
 
-# Where a call waits that others have to agree to. A proxy may have put more before it.
+# Matches the `Location` of a change request. A proxy may add a path prefix.
 _CHANGE_REQUEST_LOCATION: Final = re.compile(r"/v1/decisions/rq-[0-9]+$")
-# Keys that mean the same in a header as in a body; others stay in the body alone.
+# Idempotency keys that mean the same in a header as in a body. Other keys are sent only in the body.
 HEADER_SAFE_KEY: Final = re.compile(r"[!#-~]{1,200}")
 
 
 def _encode_json(body: Any) -> bytes:
-    """As JSON in UTF-8. Half an emoji, which a text has that was cut, goes as an escape. Raises UnicodeEncodeError for
-    bytes that are no text, as Python keeps them of arguments and file names."""
+    """Encode a body as UTF-8 JSON.
+
+    A lone surrogate from truncated text is sent as an escape. Undecodable bytes from arguments or file names (surrogate
+    escapes) raise `UnicodeEncodeError`.
+    """
     text = to_json(body)
     try:
         return text.encode()
@@ -846,7 +866,7 @@ def _encode_json(body: Any) -> bytes:
 
 
 def _login_expired_error(login: StoredLogin, reason: str = "") -> ApiError:
-    """`reason`: why it cannot be renewed here."""
+    """Build the error for an expired login. `reason` says why it could not be renewed."""
     return ApiError(
         401,
         {
@@ -862,12 +882,12 @@ def _suggested_addresses(error: ClientError) -> tuple[str, ...]:
 
 
 def _needs_admission(path: str) -> bool:
-    """Does this bring work that a full cluster refuses? Cancelling and operating never wait."""
+    """Return whether the request adds work that a full cluster rejects. Cancel and control calls never wait."""
     return path in ("/v1/executions", "/v1/executions:batch") or "/signals/" in path
 
 
 def _error_for_response(response: aiohttp.ClientResponse, content: bytes) -> Exception:
-    """What to raise for an answer that is no success: _Repeatable for those of `_REPEATED`, else ApiError."""
+    """Return the exception for a failed response: `_Repeatable` if it is retryable, or else `ApiError`."""
     if response.status < 400:
         location = response.headers.get("Location", "elsewhere")
         text = f"{response.url.origin()} is no node, and leads to {location[:200]}; give the address of that server"
@@ -885,11 +905,11 @@ _MARKUP: Final = re.compile(r"<(script|style|title)\b.*?</\1>|<[^>]*>", re.DOTAL
 
 
 async def _read_lines(content: aiohttp.StreamReader) -> AsyncIterator[str]:
-    """Lines without their end, each at most `_event_bytes_max`."""
+    """Yield lines without their line endings. A line may have up to `_event_bytes_max` bytes."""
     rest = bytearray()
     async for chunk in content.iter_any():
         rest += chunk
-        if b"\n" in chunk:  # a long line is not searched and copied again for each of its parts
+        if b"\n" in chunk:  # avoids rescanning and copying a long line for every chunk
             *whole, rest = rest.split(b"\n")
             for line in whole:
                 yield line.decode().rstrip("\r")
@@ -898,7 +918,7 @@ async def _read_lines(content: aiohttp.StreamReader) -> AsyncIterator[str]:
 
 
 async def _read_events(response: aiohttp.ClientResponse) -> AsyncGenerator[tuple[str, dict[str, Any]]]:
-    """See Connection.events."""
+    """Parse the server-sent events of a response. See `ClusterConnection.events`."""
     if response.status in _RETRYABLE_STATUSES:
         problem = ApiError(response.status, _parse_problem(await _read_body(response), response.status))
         raise _StreamRefused("the node takes no streams now", problem)
@@ -914,7 +934,7 @@ async def _read_events(response: aiohttp.ClientResponse) -> AsyncGenerator[tuple
             yield "", {}
         elif line.startswith("data: "):
             data += line[6:]
-        elif not line and kind == "complete":  # as graphql-sse says it
+        elif not line and kind == "complete":  # the graphql-sse end marker
             yield "end", {}
         elif not line and data:
             if kind == "problem":
@@ -932,14 +952,14 @@ async def _read_body(response: aiohttp.ClientResponse) -> bytes:
 def _parse_problem(content: bytes, status: int) -> Mapping[str, Any]:
     try:
         document = json.loads(content)
-    except ValueError:  # of a proxy, and mostly a page for people
+    except ValueError:  # usually the HTML error page of a proxy
         words = _MARKUP.sub(" ", content[:10_000].decode("utf-8", "replace")).split()
         return {"detail": " ".join(words)[:300] or f"HTTP {status}"}
     return document if isinstance(document, dict) else {"detail": str(document)[:300]}
 
 
 def parse_retry_after(header: str | None) -> float:
-    """Retry-After: seconds, or a date as proxies send it."""
+    """Convert a `Retry-After` header to seconds. It holds seconds, or a date if it comes from a proxy."""
     if header is None:
         return 0.0
     if header.isascii() and header.isdigit():
@@ -952,7 +972,7 @@ def parse_retry_after(header: str | None) -> float:
 
 
 def _describe_failure(cause: BaseException) -> str:
-    """Why there was no answer, in the system's own words where it has some: `connection refused`."""
+    """Describe why no response arrived, using the OS message (`connection refused`) if there is one."""
     if isinstance(cause, TimeoutError):
         return "no answer in time"
     if isinstance(cause, aiohttp.ServerDisconnectedError):

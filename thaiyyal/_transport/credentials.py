@@ -1,11 +1,11 @@
-"""How a program finds what it needs to be let in by a node: nothing to copy for the user that runs the node.
+"""Finds the credential of a local node, so that the user who runs the node needs no token.
 
-A running node writes a file that only its user can read, with a random credential that is good until the node stops.
-`local_access` finds it by the address that one would call. Everybody else has a token: `Client(token=…)`, or the
-environment's THAIYYAL_API_TOKEN.
+A running node writes a random credential to a file that only its user can read. The credential is valid until the node
+stops, and `find_local_access` looks it up by the node's URL. Everyone else needs a token, from `Client(token=…)` or
+`THAIYYAL_API_TOKEN`.
 
-The directory is `thaiyyal-node` under XDG_STATE_HOME or ~/.local/state; where there is no home, one of this user's own
-under the directory for temporary files. Home directories may be shared between machines: files carry the host's name.
+The files are in `thaiyyal-node` under `XDG_STATE_HOME` or `~/.local/state`. Without a home directory, a per-user
+temporary directory is used. File names include the host name, because machines may share a home directory.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ _FILE_BYTES_MAX: Final = 64 * 1024
 
 
 class LocalAccess(NamedTuple):
-    """What a node of this machine has written for its own user."""
+    """The credential that a local node wrote for its own user."""
 
     url: str
-    """As the node speaks: https:// with TLS."""
+    """The node's URL, which starts with `https://` if it uses TLS."""
     token: str
     ca: str = ""
-    """The certificate (PEM) to trust, and no other, with https."""
+    """The only certificate (PEM) to trust for HTTPS."""
     public_url: str = ""
-    """How browsers call the cluster, where a proxy stands before it."""
+    """The URL that browsers use if the cluster is behind a proxy."""
 
 
 def credential_directories() -> list[Path]:
-    """Where credentials of nodes are, the one to write to first."""
+    """Return the directories that may hold node credentials, starting with the preferred one for writing."""
     found = []
     state = os.environ.get("XDG_STATE_HOME", "")
     if not os.path.isabs(state):
@@ -48,12 +48,12 @@ def credential_directories() -> list[Path]:
 
 
 def credential_file_name(host: str, port: int) -> str:
-    """Of the credential of the node that listens there, on this machine."""
+    """Return the name of the credential file for the local node that listens on this host and port."""
     return f"{socket.gethostname()}_{host}_{port}.json"
 
 
 def find_local_access(address: str) -> LocalAccess | None:
-    """The credential for the node at this address (a URL), when it runs on this machine as the same user."""
+    """Return the credential for the node at this URL, if it runs on this machine as the same user."""
     parts = urlsplit(address)
     host, port = parts.hostname, parts.port
     if host is None or port is None:
@@ -74,12 +74,12 @@ def find_local_access(address: str) -> LocalAccess | None:
 
 
 def is_loopback_host(host: str) -> bool:
-    """Does this stay on this machine?"""
+    """Return whether connections to this host stay on this machine."""
     return host in _LOOPBACK_HOSTS or host.startswith("127.") or host == "[::1]"
 
 
 def is_private(directory: Path) -> bool:
-    """Does it belong to this user, and can nobody else write there? What others put there is not believed."""
+    """Return whether this user owns the directory and nobody else can write to it, so it can be trusted."""
     try:
         status = directory.stat()
     except OSError:
@@ -88,7 +88,7 @@ def is_private(directory: Path) -> bool:
 
 
 def read_local_access(path: Path) -> LocalAccess | None:
-    """What a node wrote; None when there is nothing that can be read."""
+    """Read a credential file, or return None if it is missing or invalid."""
     try:
         with path.open("rb") as file:
             written = json.loads(file.read(_FILE_BYTES_MAX))

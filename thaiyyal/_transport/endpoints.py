@@ -1,4 +1,4 @@
-"""The ways to nodes: how each is called, what lets one in there, and whom to trust with TLS."""
+"""Resolves a node's address to its URL, authentication headers and TLS trust."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from thaiyyal._transport.credentials import find_local_access
 from thaiyyal._transport.failover import failover_addresses_max, is_safe_failover
 from thaiyyal._transport.login_store import StoredLogin, find_login
 
-_SUGGESTED_MAX: Final = 8 * failover_addresses_max  # those of all regions
+_SUGGESTED_MAX: Final = 8 * failover_addresses_max  # enough for all regions
 
 
 class Endpoint(NamedTuple):
-    """How to call one node: its URL as it speaks, the headers that let one in, and whom to trust with TLS."""
+    """The URL, request headers and TLS trust for calling one node."""
 
     url: str
     headers: dict[str, str]
     trusted: ssl.SSLContext | bool
     login: StoredLogin | None = None
-    """Whose token is in the headers, where it is that of a login."""
+    """The SSO login that supplied the token in the headers, if any."""
 
     @property
     def ssl(self) -> ssl.SSLContext | bool:
@@ -36,11 +36,11 @@ class Endpoint(NamedTuple):
 
 
 class CaUnreadable(OSError):
-    """The file that names the CA to trust is missing, or holds no certificate."""
+    """Raised if the CA file cannot be read or contains no certificate."""
 
 
 class ConsistencyUnknown(ValueError):
-    """What was asked for is none."""
+    """Raised for an unknown consistency level."""
 
 
 @cache
@@ -62,7 +62,7 @@ def _ssl_context_for(ca: str | os.PathLike[str]) -> ssl.SSLContext:
 
 
 class EndpointResolver:
-    """The ways to the nodes of one client. A node makes a new local credential at each start, so they are renewed."""
+    """Resolves and caches a client's endpoints. A restarted node has a new local credential to look up."""
 
     def __init__(
         self,
@@ -74,9 +74,10 @@ class EndpointResolver:
         *,
         masked: bool = False,
     ) -> None:
-        """Without them: the environment's THAIYYAL_API_TOKEN, THAIYYAL_TENANT, THAIYYAL_CA. Raises CaUnreadable.
+        """Create a resolver, or raise `CaUnreadable`.
 
-        Without any token: the login that this user has for the node, else what the node has written for its own user.
+        The defaults come from `THAIYYAL_API_TOKEN`, `THAIYYAL_TENANT` and `THAIYYAL_CA`. Without a token, the user's
+        saved login for the node is used, or else the node's local credential.
         """
         environment = os.environ
         self._token = token or environment.get("THAIYYAL_API_TOKEN") or None
@@ -95,8 +96,11 @@ class EndpointResolver:
         self._suggested_by: dict[str, str] = {}
 
     def follow(self, own: str, named: Sequence[str]) -> list[str]:
-        """Those that the node at `own` has named and that may be called as it is: by the same token or login, and
-        trusting the same certificates. What a node has written for its own user lets in nowhere else."""
+        """Register and return the safe failover addresses among those that the node at `own` suggested.
+
+        They use the same token or login, and the same TLS trust, as `own`. A local credential is valid on only one
+        node, so in that case each address needs its own.
+        """
         endpoint = self.to(own)
         is_local = "Authorization" in endpoint.headers and self._token is None and endpoint.login is None
         found = [
@@ -115,28 +119,31 @@ class EndpointResolver:
         return found
 
     def own_of(self, address: str) -> str:
-        """The client's own address that has named this one; itself if it is one."""
+        """Return the configured address that suggested this one, or the address itself if it is configured."""
         return self._suggested_by.get(address, address)
 
     def to(self, address: str) -> Endpoint:
-        """The way to a node by its address."""
+        """Return the endpoint for an address, from the cache if possible."""
         endpoint = self._cache.get(address)
         if endpoint is None:
             endpoint = self._cache[address] = self._resolve(address)
         return endpoint
 
     def again(self, address: str) -> Endpoint:
-        """The way as it is now: other programs renew logins, too."""
+        """Resolve an endpoint again, because another program may have renewed the login."""
         endpoint = self._cache[address] = self._resolve(address)
         return endpoint
 
     def newer(self, address: str, than: Endpoint) -> Endpoint | None:
-        """After a 401: another way than that request took, if there is one by now. Others may have found it before."""
+        """Return an endpoint with newer credentials than `than` after a 401, or None.
+
+        The comparison uses the failed request's endpoint, because another request may have refreshed the cache.
+        """
         endpoint = self.again(address)
         return None if endpoint.headers == than.headers else endpoint
 
     def forget(self, address: str) -> None:
-        """After a call without an answer: a node that was starting then has written by now how to call it."""
+        """Drop a cached endpoint after a failed call. A node that was starting may have a credential by now."""
         self._cache.pop(address, None)
 
     def _resolve(self, address: str) -> Endpoint:
@@ -152,9 +159,8 @@ class EndpointResolver:
         return Endpoint(address, headers, endpoint.trusted)
 
     def _resolve_configured(self, address: str) -> Endpoint:
-        local = (
-            None if urlsplit(address).path else find_local_access(address)
-        )  # below a path is a proxy, and no node
+        # a URL with a path is a proxy, not a node
+        local = None if urlsplit(address).path else find_local_access(address)
         headers = {} if self._tenant is None else {"X-Thaiyyal-Tenant": self._tenant}
         headers |= self._reason | self._masks | self._consistency
         login = None if self._token else find_login(address)

@@ -1,8 +1,8 @@
-"""Whether the host that owes an answer is still there. One that has lost its power closes no connection.
+"""Detects a host that dies while a response is pending. A host that loses power closes no connections.
 
-When an answer is late, the host is asked for a new connection, which its kernel gives however busy the node is. Without
-one the calls that wait there are given up, to be repeated at another address. Those are asked meanwhile, all at once:
-a region takes several of them along.
+When a response is late, the client opens a new connection to the host, which the kernel accepts however busy the node
+is. If the host stays silent, its pending calls are aborted and retried at another address. The other addresses are
+probed in parallel, because a region outage affects several of them.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from typing import Final
 from urllib.parse import urlsplit
 
 _SUSPECT_AFTER_S: Final = 0.5
-"""No way around the earth takes longer: the other addresses are asked only after that."""
+"""The delay before the other addresses are probed. No round trip on earth takes longer."""
 
 
 class HostLivenessMonitor:
-    """Of one client. It costs a timer for each call until an answer is late."""
+    """Monitors the hosts of one client. Until a response is late, it costs only one timer per call."""
 
     def __init__(
         self,
@@ -29,7 +29,7 @@ class HostLivenessMonitor:
         rest: Callable[[str], None],
         wake: Callable[[str], None],
     ) -> None:
-        """`rest` is told the addresses that are in doubt, and `wake` those of them that turn out to be there."""
+        """Create a monitor that calls `rest` for each suspect address, and `wake` for each that proves alive."""
         self._addresses = addresses
         self._late_s = late_s
         self._connect_s = connect_s
@@ -40,7 +40,7 @@ class HostLivenessMonitor:
 
     @contextlib.asynccontextmanager
     async def over(self, address: str) -> AsyncIterator[None]:
-        """Raises TimeoutError out of the block when that host is found silent."""
+        """Monitor a host during the block, and raise `TimeoutError` if it goes silent."""
         async with asyncio.timeout(None) as timeout:
             timer = asyncio.get_running_loop().call_later(
                 self._late_s, self._on_late_response, address, timeout
@@ -52,7 +52,7 @@ class HostLivenessMonitor:
                 self._waiting.get(address, set()).discard(timeout)
 
     async def close(self) -> None:
-        """No look goes on."""
+        """Cancel all running probes."""
         if cancelled := [task for task in self._watchers if task.cancel()]:
             await asyncio.wait(cancelled)
 
@@ -87,7 +87,10 @@ class HostLivenessMonitor:
             self._on_alive(address)
 
     async def _probe(self, address: str) -> bool | None:
-        """None: silence. False: it refuses, as a node does that stops and still gives its last answers."""
+        """Return True if the host accepts a connection, False if it refuses, and None if it is silent.
+
+        A node that is shutting down refuses connections, but still sends its last responses.
+        """
         url = urlsplit(address)
         try:
             async with asyncio.timeout(self._connect_s):

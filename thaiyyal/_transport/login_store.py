@@ -1,8 +1,8 @@
-"""Logins at a company's issuer: `thaiyyal-node login` keeps them, and all programs of the same user find them.
+"""Stores the SSO logins of `thaiyyal-node login`, so that all programs of the same user can use them.
 
-They are in one file that only its user can read, beside the credentials of this machine's nodes, by the addresses that
-they are for. An issuer may take a refresh token only once, so whoever changes the file holds its lock: also while the
-node is asked for the next one.
+Logins are keyed by node URL. They are in one file that only the user can read, next to the credentials of local nodes.
+An issuer may accept a refresh token only once, so a program holds the lock for every change, including while it
+requests a new token.
 """
 
 from __future__ import annotations
@@ -23,35 +23,35 @@ from thaiyyal._transport.credentials import credential_directories, is_private
 LOGINS_FILE: Final = "logins.json"
 _LOCK_FILE: Final = "logins.lock"
 _LOCK_PAUSE_S: Final = 0.05
-_LOCK_WAIT_S: Final = 60.0  # another program renews a login; the issuer may take ten seconds
-_BYTES_MAX: Final = 1024 * 1024  # some 30 logins with the longest tokens
-_RENEWAL_MARGIN_S: Final = 10.0  # before its end a token is renewed: a request takes its time
+_LOCK_WAIT_S: Final = 60.0  # another program may be renewing a login, and the issuer can take 10 s
+_BYTES_MAX: Final = 1024 * 1024  # about 30 logins with the longest tokens
+_RENEWAL_MARGIN_S: Final = 10.0  # renew this long before expiry, so that requests still arrive in time
 
 
 class StoredLogin(NamedTuple):
-    """One, for all nodes that it was made for."""
+    """A login, and the node URLs that it is valid for."""
 
     addresses: tuple[str, ...]
     token: str
     expires_at: float
     """Unix seconds, by the clock of this machine."""
     refresh_token: str
-    """"": it ends with its token."""
+    """The refresh token. If it is empty, the login ends when `token` expires."""
     subject: str
 
     @property
     def is_ending(self) -> bool:
-        """Is it time for another token?"""
+        """Whether the token expires soon and should be renewed."""
         return self.expires_at - time.time() < _RENEWAL_MARGIN_S
 
     @property
     def is_over(self) -> bool:
-        """Only a new login helps."""
+        """Whether the token has expired and cannot be renewed."""
         return not self.refresh_token and self.expires_at <= time.time()
 
 
 def parse_login(answer: Mapping[str, Any], addresses: tuple[str, ...]) -> StoredLogin:
-    """What a node answers to who logs in, for these addresses."""
+    """Build a login for these addresses from a node's login response."""
     return StoredLogin(
         addresses,
         answer["token"],
@@ -62,19 +62,19 @@ def parse_login(answer: Mapping[str, Any], addresses: tuple[str, ...]) -> Stored
 
 
 def find_login(address: str) -> StoredLogin | None:
-    """The login for the node at this address, as `normal_address` writes it."""
+    """Return the stored login for a node URL in the form that `normalize_address` returns."""
     wanted = _key(address)
     return next((login for login in _read() if wanted in login.addresses), None)
 
 
 def save_login(login: StoredLogin) -> None:
-    """Take the place of others for these addresses. Raises OSError."""
+    """Save a login, replacing any others for its addresses. Raises `OSError`."""
     login = login._replace(addresses=tuple(map(_key, login.addresses)))
     _write([login, *_logins_without(login.addresses)])
 
 
 def delete_login(addresses: Sequence[str]) -> StoredLogin | None:
-    """The login that was there for the first of them. Raises OSError."""
+    """Delete and return the login of the first address, and clear the other addresses. Raises `OSError`."""
     found = find_login(addresses[0])
     if found is not None:
         _write(_logins_without([*found.addresses, *map(_key, addresses)]))
@@ -83,11 +83,11 @@ def delete_login(addresses: Sequence[str]) -> StoredLogin | None:
 
 @contextlib.asynccontextmanager
 async def lock_login_store() -> AsyncIterator[None]:
-    """For one program at a time. Raises OSError where nothing can be written, and TimeoutError."""
+    """Hold the cross-process lock of the store. Raises `OSError` if it is not writable, or `TimeoutError`."""
     descriptor = os.open(_directory() / _LOCK_FILE, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
     try:
         async with asyncio.timeout(_LOCK_WAIT_S):
-            while not _try_lock(descriptor):  # noqa: ASYNC110 - another process holds it, and tells nobody
+            while not _try_lock(descriptor):  # noqa: ASYNC110 - another process cannot signal an event
                 await asyncio.sleep(_LOCK_PAUSE_S)
         yield
     finally:
@@ -108,7 +108,7 @@ def _key(address: str) -> str:
 
 
 def _logins_without(addresses: Sequence[str]) -> list[StoredLogin]:
-    """All logins, but not for these."""
+    """Return the stored logins with these addresses removed."""
     remaining = [
         login._replace(addresses=tuple(each for each in login.addresses if each not in addresses))
         for login in _read()
@@ -145,17 +145,17 @@ def _write(logins: Sequence[StoredLogin]) -> None:
             f"{LOGINS_FILE} would have more than {_BYTES_MAX} bytes; log out of nodes that you do not use"
         )
     path = _directory() / LOGINS_FILE
-    new = path.with_name(f"{LOGINS_FILE}.new")  # of one program at a time
+    new = path.with_name(f"{LOGINS_FILE}.new")  # the lock makes a fixed name safe
     new.unlink(missing_ok=True)
     with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600), "wb") as file:
         file.write(content)
         file.flush()
-        os.fsync(file.fileno())  # the issuer has forgotten the refresh token before
+        os.fsync(file.fileno())  # the previous refresh token is already invalid
     os.replace(new, path)
 
 
 def _directory() -> Path:
-    """The first that is this user's own."""
+    """Return the first credential directory that is private and writable."""
     for directory in credential_directories():
         with contextlib.suppress(OSError):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -1,5 +1,4 @@
-"""Values that are too big for a request: sent ahead, and named where they stand. The other way round what an answer
-only names is fetched."""
+"""Uploads values that are too large for a request, and downloads those that a response only references."""
 
 from __future__ import annotations
 
@@ -10,20 +9,20 @@ from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.files import File
 
 FILES_INLINE_MAX: Final = 1024 * 1024
-"""Bytes of files in a request, which has up to 10 MiB: a third more would be the price of base64."""
+"""The most file bytes that are sent inline. A request may have 10 MiB, and base64 adds a third."""
 REST_INLINE_MAX: Final = 6 * 1024 * 1024
 INLINE_WITH_REFERENCES_MAX: Final = 30_000
-"""The cluster takes no more in a value that names others."""
+"""The most inline bytes that the cluster accepts in a value that also contains references."""
 _REFERENCE_BYTES: Final = 64
 
 
 async def upload_if_large(
     connection: ClusterConnection, value: Any, known: dict[int, Any] | None = None
 ) -> Any:
-    """The value, or `{"$payload": …}` in its place or in those of its files if it is big. The cluster keeps what is
-    named for a day.
+    """Return a value for a request, after uploading it or its files if it is large.
 
-    `known` remembers the files that were sent, for values that share them and live as long as it does.
+    Each uploaded part is replaced by `{"$payload": …}`, and the cluster retains it for a day. `known` caches uploads by
+    object identity, so the values must live as long as the cache.
     """
     return await _InlineBudget(connection, known).value(value)
 
@@ -31,7 +30,7 @@ async def upload_if_large(
 async def upload_large_fields(
     connection: ClusterConnection, fields: Any, known: dict[int, Any] | None = None
 ) -> Any:
-    """The same for each field of an object: the cluster takes them one by one."""
+    """Apply `upload_if_large` to each field of an object, because the cluster handles fields separately."""
     if not isinstance(fields, Mapping):
         return fields
     budget = _InlineBudget(connection, known)
@@ -39,7 +38,7 @@ async def upload_large_fields(
 
 
 class _InlineBudget:
-    """How much of one request is taken."""
+    """Tracks the inline bytes of one request, and uploads the values that no longer fit."""
 
     def __init__(self, connection: ClusterConnection, known: dict[int, Any] | None) -> None:
         self._connection = connection
@@ -85,7 +84,7 @@ class _InlineBudget:
 
 
 def _estimate_sizes(value: Any) -> tuple[int, int]:
-    """Bytes of files, and about those of everything else."""
+    """Return the bytes of the files in a value, and an estimate of its other bytes."""
     if isinstance(value, str):
         return 0, len(value) if value.isascii() else len(value.encode("utf-8", "surrogatepass"))
     if isinstance(value, bytes | bytearray | memoryview):
@@ -100,7 +99,7 @@ def _estimate_sizes(value: Any) -> tuple[int, int]:
 
 
 async def fetch_references(connection: ClusterConnection, value: Any) -> Any:
-    """The value with what it only names, `{"$payload": …, "bytes": …}`."""
+    """Return the value with each `{"$payload": …, "bytes": …}` reference replaced by its content."""
     if isinstance(value, dict):
         if value.keys() == {"$payload", "bytes"}:
             return await connection.call("GET", f"/v1/payloads/{value['$payload']}", answer_s=600.0)

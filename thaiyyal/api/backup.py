@@ -1,6 +1,7 @@
-"""The answer of `GET /v1/cluster/backup?keys=1`: WITH_KEYS, the key file's length, the key file, the backup.
+"""The response format of `GET /v1/cluster/backup?keys=1`.
 
-Of a cluster that has never marked anything it is the backup alone.
+The body consists of `WITH_KEYS`, the length of the key file, the key file, and the backup. A cluster that has never had
+classified data sends only the backup.
 """
 
 from __future__ import annotations
@@ -10,26 +11,26 @@ from typing import Final
 
 WITH_KEYS: Final = b"THAIYYAL-2FILES\n"
 KEYS_HEADER: Final = "X-Thaiyyal-Keys"
-"""`left-out`: the cluster has keys of marked data, and they were not asked for."""
+"""The header that says `left-out` if the cluster has keys for classified data that were not requested."""
 _LENGTH_BYTES: Final = 8
 _PREFIX_BYTES: Final = len(WITH_KEYS) + _LENGTH_BYTES
 
 
 def key_file_prefix(keys_bytes: int) -> bytes:
-    """What stands before a key file of this length."""
+    """Return the bytes that precede a key file of this length."""
     return WITH_KEYS + keys_bytes.to_bytes(_LENGTH_BYTES, "little")
 
 
 class BackupSplitter:
-    """Takes such an answer apart, however it is cut."""
+    """Splits a backup response into the key file and the backup, regardless of chunk boundaries."""
 
     def __init__(self, write_keys: Callable[[bytes], object]) -> None:
         self._write_keys = write_keys
-        self._prefix_buffer: bytes | None = b""  # until it is known whether there is a key file
+        self._prefix_buffer: bytes | None = b""  # None once it is known whether a key file follows
         self._keys_left = 0
 
     def take(self, part: bytes) -> bytes:
-        """Hands on what is of the key file, and returns what is of the backup."""
+        """Pass the chunk's key file bytes to `write_keys`, and return its backup bytes."""
         if self._prefix_buffer is not None:
             part = self._prefix_buffer = self._prefix_buffer + part
             if len(part) < _PREFIX_BYTES and WITH_KEYS.startswith(part[: len(WITH_KEYS)]):

@@ -1,12 +1,12 @@
-"""What an operator asks of a cluster, from Python: `client.cluster` of a `Client` or a `SyncClient`.
+"""`client.cluster`: cluster status, membership, encryption keys and backups.
 
     async with Client(["10.0.0.1:7410", "10.0.0.2:7410"]) as client:
         print((await client.cluster.view()).losses_survived)
         await client.cluster.drain("10.0.0.2:7411")
 
-A node is named by its id, a unique prefix of it, or its address between nodes. Calls that would do more when they are
-done twice (`create_token`, `leave`, `transfer_leadership`) are repeated only after an error that says that nothing
-happened, and `leave` never goes to another node than the one that is meant.
+Identify a node by its id, a unique id prefix, or its peer address. Calls that are not idempotent (`create_token`,
+`leave`, `transfer_leadership`) are retried only if the error shows that nothing happened. `leave` never fails over to
+another node.
 """
 
 from __future__ import annotations
@@ -25,14 +25,17 @@ from thaiyyal.models import ExpectedTime, parse_dataclass, parse_expected_time
 T = TypeVar("T")
 TokenRole = Literal["voter", "worker", "any"]
 
-# Thousands of keys and secrets are sealed anew one by one.
+# Rewrapping can re-encrypt thousands of keys and secrets, one at a time.
 _rewrap_timeout_s: Final = 600.0
 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """The cluster in one answer. `losses_survived`: so many voters may be lost now, and it goes on. While nobody leads
-    (`leader_id` None) it is what one node sees, and what only a leader knows is None."""
+    """The status of a cluster.
+
+    `losses_survived` is the number of voters that can fail now without stopping the cluster. If there is no leader
+    (`leader_id` is None), this is the view of one node, and the fields that only a leader knows are None.
+    """
 
     cluster_id: str
     leader_id: str | None
@@ -62,7 +65,10 @@ class Cluster:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One node as the leader sees it. `vote`: leader, voter, learner, standby or none; `detail`: why it is not up."""
+    """A node as the leader sees it.
+
+    `vote` is `leader`, `voter`, `learner`, `standby` or `none`. `detail` says why the node is not up.
+    """
 
     id: str
     address: str
@@ -96,15 +102,15 @@ class Member:
     why_watched: str = ""
     offered: Mapping[str, float] | None = None
     reserved: Mapping[str, float] | None = None
-    expected_empty: ExpectedTime | None = None  # of one that drains: when its last task ends
-    region: str = ""  # "": it names none
-    witness: bool = False  # it votes, and runs nothing; its `role` is voter
-    home: str = ""  # the region in which it wants the leader
+    expected_empty: ExpectedTime | None = None  # when a draining node's last task should end
+    region: str = ""  # empty if not configured
+    witness: bool = False  # votes but runs no tasks; its `role` is voter
+    home: str = ""  # its preferred region for the leader
 
 
 @dataclass(frozen=True, slots=True)
 class JoinToken:
-    """A join token; `text` only where it was made."""
+    """A join token. `text` is set only in the response that creates the token."""
 
     id: str
     role: str
@@ -116,68 +122,69 @@ class JoinToken:
 
 
 class ClusterCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.cluster`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def view(self) -> Cluster:
-        """Who leads, how many losses are survived, what is being done."""
+        """Return the cluster's status, including its leader, fault tolerance and load."""
         response = await self._connection.call("GET", "/v1/cluster")
         return parse_dataclass(Cluster, {**response, "raw": response})
 
     async def members(self) -> tuple[Member, ...]:
-        """Every node, the leader first."""
+        """List all nodes, starting with the leader."""
         response = await self._connection.call("GET", "/v1/cluster/members")
         return tuple(_parse_member(item) for item in response["members"])
 
     async def create_token(
         self, *, role: TokenRole = "any", ttl_s: float = 3600.0, uses: int = 1, note: str = ""
     ) -> JoinToken:
-        """A token that lets `uses` nodes join within `ttl_s`."""
+        """Create a token that lets `uses` nodes join within `ttl_s` seconds."""
         body = {"role": role, "ttl_s": ttl_s, "uses": uses, "note": note}
         return parse_dataclass(
             JoinToken, await self._connection.call("POST", "/v1/cluster/tokens", body=body, repeatable=False)
         )
 
     async def tokens(self) -> tuple[JoinToken, ...]:
-        """Those that can still be used, without their text."""
+        """List the join tokens that can still be used, without their text."""
         response = await self._connection.call("GET", "/v1/cluster/tokens")
         return tuple(parse_dataclass(JoinToken, item) for item in response["tokens"])
 
     async def revoke_token(self, token_id: str) -> None:
-        """Nothing can join with it any more. `not_found` for a token that is unknown or used up."""
+        """Revoke a join token. This fails with `not_found` if the token is unknown or used up."""
         await self._connection.call(
             "DELETE", f"/v1/cluster/tokens/{quote(token_id, safe='')}", repeatable=False
         )
 
     async def drain(self, node: str, *, on: bool = True, within_s: float | None = None) -> Member:
-        """The node gets no new tasks (`on=False`: gets tasks again); `drained` of a member says when it has none.
+        """Stop assigning tasks to a node, or resume with `on=False`.
 
-        `within_s`: it will be gone then, and what will not end there in time goes to others at once.
+        `Member.drained` becomes true when the node has no tasks left. `within_s` says how soon the node will be gone.
+        Tasks that will not finish by then move to other nodes immediately.
         """
         path = f"/v1/cluster/members/{quote(node, safe='')}/drain"
         body = {"on": on} if within_s is None else {"on": on, "within_s": within_s}
         return _parse_member(await self._connection.call("POST", path, body=body))
 
     async def pause(self, node: str, *, on: bool = True, reason: str = "", by: str = "") -> Member:
-        """The node gets no new tasks and stays (`on=False`: gets tasks again)."""
+        """Pause a node, which stays a member but gets no new tasks, or resume it with `on=False`."""
         path = f"/v1/cluster/members/{quote(node, safe='')}/pause"
         return _parse_member(
             await self._connection.call("POST", path, body={"on": on, "reason": reason, "by": by})
         )
 
     async def encryption(self) -> Mapping[str, Any]:
-        """Master keys by id, and how many data keys and secrets are sealed under each (`in_use`)."""
+        """Return the master key ids, and the number of data keys and secrets that each encrypts (`in_use`)."""
         return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/encryption"))
 
     async def rewrap_keys(self) -> Mapping[str, Any]:
-        """Seal all of them anew under the current master key. Broken off, it goes on when it is called again."""
+        """Re-encrypt all data keys and secrets with the current master key. If interrupted, call it again."""
         response = await self._connection.call("POST", "/v1/encryption/rewrap", answer_s=_rewrap_timeout_s)
         return cast(Mapping[str, Any], response)
 
     async def new_data_key(self, tenant: str | None = None) -> Mapping[str, Any]:
-        """A tenant's values are sealed under a new key from here on."""
+        """Create a data key that encrypts the tenant's values from now on."""
         body = {} if tenant is None else {"tenant": tenant}
         response = await self._connection.call(
             "POST", "/v1/encryption/data-keys", body=body, repeatable=False
@@ -185,30 +192,30 @@ class ClusterCalls:
         return cast(Mapping[str, Any], response)
 
     async def new_link_key(self) -> Mapping[str, Any]:
-        """Addresses for signals that steps have made until here lead nowhere; those from here on have a new key."""
+        """Rotate the key for signed links. All existing signed links stop working."""
         response = await self._connection.call("POST", "/v1/encryption/link-key", repeatable=False)
         return cast(Mapping[str, Any], response)
 
     async def leave(self) -> str:
-        """The node at the client's first address drains, is no member any more, and ends; its id."""
+        """Make the node at the client's first address drain, leave the cluster and exit. Return its id."""
         response = await self._connection.call("POST", "/v1/cluster/leave", repeatable=False, fail_over=False)
         return str(response["leaving"])
 
     async def transfer_leadership(self, to: str | None = None) -> str:
-        """The id of the new leader."""
+        """Transfer leadership to another voter, and return the id of the new leader."""
         body = {} if to is None else {"to": to}
         response = await self._connection.call("POST", "/v1/cluster/leadership", body=body, repeatable=False)
         return str(response["leader_id"])
 
     async def remove(self, node: str, *, force: bool = False) -> None:
-        """Forget a node for ever. `conflict` while it lives and is not drained, unless `force`."""
+        """Remove a node permanently. Without `force`, a live node that is not drained fails with `conflict`."""
         query = {"force": "1"} if force else {}
         await self._connection.call(
             "DELETE", f"/v1/cluster/members/{quote(node, safe='')}", query=query, repeatable=False
         )
 
     async def revoke(self, node: str) -> None:
-        """Cut a node off now, whatever it runs, and replace what it knows: gossip's keys and the CA."""
+        """Disconnect a node immediately, even if it is running tasks, and rotate the gossip keys and the CA."""
         await self._connection.call(
             "DELETE",
             f"/v1/cluster/members/{quote(node, safe='')}",
@@ -217,7 +224,10 @@ class ClusterCalls:
         )
 
     async def replace_trust(self, what: Literal["ca", "gossip_keys"], *, finish: bool = False) -> str:
-        """Begin to replace the CA or gossip's keys; where it stands, "" when it is done (as `trust` of the view)."""
+        """Start rotating the CA or the gossip keys.
+
+        Return the progress, as in `Cluster.trust`. It is empty once the rotation is complete.
+        """
         body = {"replace": what, "finish": finish}
         return str((await self._connection.call("POST", "/v1/cluster/trust", body=body))["trust"])
 
@@ -228,11 +238,13 @@ class ClusterCalls:
         with_audit: bool = False,
         with_logs: bool = False,
     ) -> AsyncIterator[bytes]:
-        """A consistent copy of everything. Not whole unless the iterator ends without an error.
+        """Stream a consistent backup. It is complete only if the iterator ends without an error.
 
-        Marked data in it opens only with a key file. `keys` is given that, part by part, if the cluster has any: the
-        `write` of a file, say. Without `keys` a warning is logged then. `with_audit`: it has the segments of the audit
-        log, not only their names. `with_logs` includes the step logs."""
+        Classified data in the backup can be decrypted only with a key file. If the cluster has such keys, the file is
+        passed in chunks to the callback `keys`, such as `file.write`. Without the callback, a warning is logged.
+
+        `with_audit` includes the audit log segments instead of only their names. `with_logs` includes the step logs.
+        """
         query = {"audit": "1"} if with_audit else {}
         if with_logs:
             query["logs"] = "1"
@@ -250,7 +262,7 @@ class ClusterCalls:
         except ApiError as error:
             if error.status != 400 or query:
                 raise
-            async for part in self.backup():  # a release that knows no keys, and so has none
+            async for part in self.backup():  # an older release, which has no such keys
                 yield part
 
 
@@ -262,69 +274,69 @@ def _warn_if_keys_omitted(headers: Mapping[str, str]) -> None:
 
 
 class SyncCluster:
-    """`SyncClient.cluster`: the methods of `ClusterCalls`, blocking."""
+    """The blocking version of `ClusterCalls`, available as `SyncClient.cluster`."""
 
     def __init__(self, calls: ClusterCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def view(self) -> Cluster:
-        """See ClusterCalls.view."""
+        """See `ClusterCalls.view`."""
         return cast(Cluster, self._wait(self._calls.view()))
 
     def members(self) -> tuple[Member, ...]:
-        """See ClusterCalls.members."""
+        """See `ClusterCalls.members`."""
         return cast(tuple[Member, ...], self._wait(self._calls.members()))
 
     def create_token(
         self, *, role: TokenRole = "any", ttl_s: float = 3600.0, uses: int = 1, note: str = ""
     ) -> JoinToken:
-        """See ClusterCalls.create_token."""
+        """See `ClusterCalls.create_token`."""
         made = self._wait(self._calls.create_token(role=role, ttl_s=ttl_s, uses=uses, note=note))
         return cast(JoinToken, made)
 
     def tokens(self) -> tuple[JoinToken, ...]:
-        """See ClusterCalls.tokens."""
+        """See `ClusterCalls.tokens`."""
         return cast(tuple[JoinToken, ...], self._wait(self._calls.tokens()))
 
     def revoke_token(self, token_id: str) -> None:
-        """See ClusterCalls.revoke_token."""
+        """See `ClusterCalls.revoke_token`."""
         self._wait(self._calls.revoke_token(token_id))
 
     def pause(self, node: str, *, on: bool = True, reason: str = "", by: str = "") -> Member:
-        """See ClusterCalls.pause."""
+        """See `ClusterCalls.pause`."""
         return cast(Member, self._wait(self._calls.pause(node, on=on, reason=reason, by=by)))
 
     def drain(self, node: str, *, on: bool = True, within_s: float | None = None) -> Member:
-        """See ClusterCalls.drain."""
+        """See `ClusterCalls.drain`."""
         return cast(Member, self._wait(self._calls.drain(node, on=on, within_s=within_s)))
 
     def encryption(self) -> Mapping[str, Any]:
-        """See ClusterCalls.encryption."""
+        """See `ClusterCalls.encryption`."""
         return cast(Mapping[str, Any], self._wait(self._calls.encryption()))
 
     def rewrap_keys(self) -> Mapping[str, Any]:
-        """See ClusterCalls.rewrap_keys."""
+        """See `ClusterCalls.rewrap_keys`."""
         return cast(Mapping[str, Any], self._wait(self._calls.rewrap_keys()))
 
     def new_data_key(self, tenant: str | None = None) -> Mapping[str, Any]:
-        """See ClusterCalls.new_data_key."""
+        """See `ClusterCalls.new_data_key`."""
         return cast(Mapping[str, Any], self._wait(self._calls.new_data_key(tenant)))
 
     def new_link_key(self) -> Mapping[str, Any]:
-        """See ClusterCalls.new_link_key."""
+        """See `ClusterCalls.new_link_key`."""
         return cast(Mapping[str, Any], self._wait(self._calls.new_link_key()))
 
     def leave(self) -> str:
-        """See ClusterCalls.leave."""
+        """See `ClusterCalls.leave`."""
         return cast(str, self._wait(self._calls.leave()))
 
     def transfer_leadership(self, to: str | None = None) -> str:
-        """See ClusterCalls.transfer_leadership."""
+        """See `ClusterCalls.transfer_leadership`."""
         return cast(str, self._wait(self._calls.transfer_leadership(to)))
 
     def remove(self, node: str, *, force: bool = False) -> None:
-        """See ClusterCalls.remove."""
+        """See `ClusterCalls.remove`."""
         self._wait(self._calls.remove(node, force=force))
 
 

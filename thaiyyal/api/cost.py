@@ -1,10 +1,10 @@
-"""What executions cost, and what they may: `client.cost`.
+"""`client.cost`: cost reports, prices, budgets and right-sizing.
 
     spent = await client.cost.report("tag:team", month="2026-12")
     await client.cost.put_budget("shop", "month", Decimal(1000), warn=0.8, notify="tell-the-team")
 
-Answers are the objects of the HTTP API, with a `Decimal` wherever that has money as text. Money is given as a Decimal,
-a whole number or a text; a float is refused. Days are those of UTC.
+Results are the JSON objects of the HTTP API, with money converted to `Decimal`. Pass money as a `Decimal`, an integer
+or a string. Floats are rejected. Days are in UTC.
 """
 
 from __future__ import annotations
@@ -28,12 +28,15 @@ _PRICES_PATH: Final = "/v1/cost/prices"
 _BUDGETS_PATH: Final = "/v1/cost/budgets"
 _PAGE_SIZE: Final = "500"
 _PRICE_METADATA_FIELDS: Final = ("revision", "changed_at", "changed_by", "unpriced_nodes", "unoffered_parts")
-"""What the node tells beside a price list."""
+"""The read-only fields that the node adds to a price list."""
 
 
 class CostScope(TypedDict, total=False):
-    """Which days: `last` (`7d`), `month` (`2026-12`), or from `since` to `until`; without any the last 30. Whose
-    lines: all that the caller may see, or only those of a `tenant` or a `workflow`."""
+    """Selects the days and the lines of a cost report.
+
+    Pass `last` (`7d`), `month` (`2026-12`), or `since` and `until`. The default is the last 30 days. Without `tenant`
+    or `workflow`, the report covers everything that the caller may see.
+    """
 
     last: str | None
     month: str | None
@@ -44,7 +47,7 @@ class CostScope(TypedDict, total=False):
 
 
 class Cost:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.cost`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -57,10 +60,14 @@ class Cost:
         digits: int | None = None,
         **scope: Unpack[CostScope],
     ) -> JsonObject:
-        """`lines` that add up to `total`, by `workflow`, `tenant`, `day`, `day,workflow`, `tag:NAME`, `step` or
-        `execution`: the `limit` dearest, and one for the rest. Each has its exact `amount`, and `rounded` to `digits`.
+        """Return a cost report whose `lines` add up to `total`.
 
-        Without a price list `currency` is None, and all amounts are 0."""
+        `by` is `workflow`, `tenant`, `day`, `day,workflow`, `tag:NAME`, `step` or `execution`. The report has the
+        `limit` most expensive lines, and one line for the rest. Each has the exact `amount`, and that amount `rounded`
+        to `digits`.
+
+        Without a price list, `currency` is None and all amounts are 0.
+        """
         query = _query(by=by, limit=limit, digits=digits, **scope)
         found = await query_tables(self._connection, "GET", "/v1/cost", query)
         lines = [_with_decimals(line, "amount", "rounded") for line in found["lines"]]
@@ -68,8 +75,11 @@ class Cost:
         return {**found, "lines": lines, "total": total}
 
     async def export(self, write: ChunkWriter, *, format: str = "focus", **scope: Unpack[CostScope]) -> None:
-        """Gives `write` the bill as CSV, piece by piece; after an error it has only a part. `conflict` without a price
-        list, and for days that are not kept."""
+        """Export the bill as CSV, and pass it to `write` in chunks.
+
+        After an error, the output is incomplete. This fails with `conflict` if there is no price list, or if the days
+        are not retained.
+        """
         chunks = self._connection.parts("/v1/cost/export", query=_query(format=format, **scope))
         async with aclosing(cast(AsyncGenerator[bytes, None], chunks)):
             async for chunk in chunks:
@@ -78,12 +88,19 @@ class Cost:
     # --- prices
 
     async def prices(self) -> JsonObject:
-        """`currency`, which is None until a list is set; `nodes` and `meters`; `unpriced_nodes`, which no row fits."""
+        """Return the price list, with its `currency` and the prices of `nodes` and `meters`.
+
+        `currency` is None until a list is set. `unpriced_nodes` lists the nodes that no row matches.
+        """
         return _parse_prices(await self._connection.call("GET", _PRICES_PATH))
 
     async def set_prices(self, prices: Mapping[str, Any]) -> JsonObject:
-        """Replaces the list, for the past as well. It takes what `prices` gives, or as little as
-        `{"currency": "EUR", "nodes": [{"per_hour": "0.12"}], "meters": [{"name": "sms", "price": "0.075"}]}`."""
+        """Replace the price list. The new prices also apply to past usage.
+
+        Pass the result of `prices()`, or a minimal list:
+
+            {"currency": "EUR", "nodes": [{"per_hour": "0.12"}], "meters": [{"name": "sms", "price": "0.075"}]}
+        """
         body = {
             name: _encode_value(name, each)
             for name, each in prices.items()
@@ -96,7 +113,10 @@ class Cost:
     async def budgets(
         self, tenant: str | None = None, *, all_tenants: bool = False
     ) -> tuple[JsonObject, ...]:
-        """Those of the caller's tenant, each with `spent`, `state` and `forecast`. Of others with a role for all."""
+        """List the budgets of the caller's tenant, each with `spent`, `state` and `forecast`.
+
+        Listing the budgets of other tenants requires a role for all tenants.
+        """
         query = _query(tenant=tenant, all_tenants="1" if all_tenants else None, limit=_PAGE_SIZE)
         found: list[JsonObject] = []
         while True:
@@ -107,7 +127,7 @@ class Cost:
             query["cursor"] = page["cursor"]
 
     async def budget(self, tenant: str, period: BudgetPeriod, *, workflow: str | None = None) -> JsonObject:
-        """That of the whole tenant, or of one `workflow`. `not_found` without one."""
+        """Return the budget of a tenant or of one `workflow`, or fail with `not_found`."""
         return _parse_budget(await self._connection.call("GET", _budget_path(tenant, period, workflow)))
 
     async def put_budget(
@@ -122,10 +142,14 @@ class Cost:
         notify: str | EllipsisType | None = ...,
         except_priority: int | EllipsisType | None = ...,
     ) -> JsonObject:
-        """What is not given stays as it is, and None takes it away; a new budget needs an `amount`.
+        """Create or update a budget.
 
-        `then`: what becomes of new executions when it is used up, but for those of `except_priority` and above; `hold`
-        at first. The workflow `notify` is started then, and at the part `warn` (0.8) of the amount."""
+        A new budget needs an `amount`. Omitted settings are unchanged, and None removes a setting.
+
+        `then` says what happens to new executions once the budget is spent, and defaults to `hold`. Priorities of
+        `except_priority` and above are exempt. The workflow `notify` is started when the budget is spent, and at the
+        fraction `warn` (such as 0.8) of the amount.
+        """
         terms = {"then": then, "warn": warn, "notify": notify, "except_priority": except_priority}
         given = {"amount": _encode_value("amount", amount), **terms}
         body = {name: value for name, value in given.items() if value is not ...}
@@ -134,73 +158,80 @@ class Cost:
         )
 
     async def delete_budget(self, tenant: str, period: BudgetPeriod, *, workflow: str | None = None) -> None:
-        """What it holds goes on. `not_found` without one."""
+        """Delete a budget and release the executions that it holds back, or fail with `not_found`."""
         await self._connection.call("DELETE", _budget_path(tenant, period, workflow))
 
     # --- sizes
 
     async def sizes(self, workflow: str | None = None) -> JsonObject:
-        """`steps`: what each `asks` for, what its attempts of 14 days have needed, a `verdict`, and `why`."""
+        """Return right-sizing advice for `steps`.
+
+        Each entry has the requested resources (`asks`), the usage of the last 14 days, a `verdict`, and the reason
+        (`why`).
+        """
         return await query_tables(self._connection, "GET", "/v1/cost/sizes", _query(workflow=workflow))
 
     async def node_sizes(self) -> JsonObject:
-        """`kinds`: how `busy` the nodes of each class were, and how many `would_do`. It needs a role for all
-        tenants."""
+        """Return right-sizing advice for nodes. This requires a role for all tenants.
+
+        For each node class, `kinds` has the utilization (`busy`) and the number of nodes that would be enough
+        (`would_do`).
+        """
         return await query_tables(self._connection, "GET", "/v1/cost/sizes/nodes", {})
 
 
 class SyncCost:
-    """The methods of `Cost`, blocking. `write` is called in the client's thread."""
+    """The blocking version of `Cost`. `write` is called in the client's thread."""
 
     def __init__(self, calls: Cost, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def report(self, by: str = "workflow", **options: Any) -> JsonObject:
-        """See Cost.report."""
+        """See `Cost.report`."""
         return cast(JsonObject, self._wait(self._calls.report(by, **options)))
 
     def export(self, write: ChunkWriter, **options: Any) -> None:
-        """See Cost.export."""
+        """See `Cost.export`."""
         self._wait(self._calls.export(write, **options))
 
     def prices(self) -> JsonObject:
-        """See Cost.prices."""
+        """See `Cost.prices`."""
         return cast(JsonObject, self._wait(self._calls.prices()))
 
     def set_prices(self, prices: Mapping[str, Any]) -> JsonObject:
-        """See Cost.set_prices."""
+        """See `Cost.set_prices`."""
         return cast(JsonObject, self._wait(self._calls.set_prices(prices)))
 
     def budgets(self, tenant: str | None = None, *, all_tenants: bool = False) -> tuple[JsonObject, ...]:
-        """See Cost.budgets."""
+        """See `Cost.budgets`."""
         return cast(tuple[JsonObject, ...], self._wait(self._calls.budgets(tenant, all_tenants=all_tenants)))
 
     def budget(self, tenant: str, period: BudgetPeriod, *, workflow: str | None = None) -> JsonObject:
-        """See Cost.budget."""
+        """See `Cost.budget`."""
         return cast(JsonObject, self._wait(self._calls.budget(tenant, period, workflow=workflow)))
 
     def put_budget(
         self, tenant: str, period: BudgetPeriod, amount: Money | EllipsisType = ..., **terms: Any
     ) -> JsonObject:
-        """See Cost.put_budget."""
+        """See `Cost.put_budget`."""
         return cast(JsonObject, self._wait(self._calls.put_budget(tenant, period, amount, **terms)))
 
     def delete_budget(self, tenant: str, period: BudgetPeriod, *, workflow: str | None = None) -> None:
-        """See Cost.delete_budget."""
+        """See `Cost.delete_budget`."""
         self._wait(self._calls.delete_budget(tenant, period, workflow=workflow))
 
     def sizes(self, workflow: str | None = None) -> JsonObject:
-        """See Cost.sizes."""
+        """See `Cost.sizes`."""
         return cast(JsonObject, self._wait(self._calls.sizes(workflow)))
 
     def node_sizes(self) -> JsonObject:
-        """See Cost.node_sizes."""
+        """See `Cost.node_sizes`."""
         return cast(JsonObject, self._wait(self._calls.node_sizes()))
 
 
 def as_json(answer: Any) -> Any:
-    """An answer as the node has sent it, for `json.dumps`: money is text again, with all its digits."""
+    """Convert a result back to plain JSON for `json.dumps`, with money as full-precision strings."""
     if isinstance(answer, Mapping):
         return {name: as_json(each) for name, each in answer.items()}
     if isinstance(answer, list | tuple):
@@ -209,7 +240,7 @@ def as_json(answer: Any) -> Any:
 
 
 def _encode_value(name: str, value: Any) -> Any:
-    """Numbers and days as texts, but for `per`, which is a count. What is wrong with a value the node says."""
+    """Convert numbers and dates to strings, except for the count `per`. The node validates the values."""
     if isinstance(value, Mapping):
         return {key: _encode_value(key, each) for key, each in value.items()}
     if isinstance(value, list | tuple):
@@ -237,7 +268,10 @@ def _parse_budget(found: JsonObject) -> JsonObject:
 
 
 def _budget_path(tenant: str, period: str, workflow: str | None) -> str:
-    """An empty `workflow` is refused by the node: it must not stand for the whole tenant."""
+    """Return the path of a budget.
+
+    An empty `workflow` is sent for the node to reject, because it must not select the whole tenant's budget.
+    """
     parts = (tenant, period) if workflow is None else (tenant, period, workflow)
     return f"{_BUDGETS_PATH}/{quote(':'.join(parts), safe=':')}"
 

@@ -1,13 +1,15 @@
-"""Dead letters from Python: `client.dead_letters` of a `Client` or a `SyncClient`.
+"""`client.dead_letters`: inspects, redrives and purges the dead-letter queue.
 
     async with Client("10.0.0.1:7410") as client:
         for group in await client.dead_letters.groups(queue="payments"):
             print(group.count, group.message)
         changes = await client.dead_letters.redrive_all(fingerprint=group.fingerprint)
 
-Filters are `queue`, `workflow`, `step`, `code`, `fingerprint`, `tenant`, `kind`, `execution`, `older_than_s`,
-`newer_than_s` and `up_to`. Decisions about one letter are repeated only after an error that says that nothing happened.
-A change of many is repeated with the `up_to` of its first try, so that no letter that is made meanwhile is touched.
+The filters are `queue`, `workflow`, `step`, `code`, `fingerprint`, `tenant`, `kind`, `execution`, `older_than_s`,
+`newer_than_s` and `up_to`.
+
+An action on one dead letter is retried only if the error shows that nothing happened. A bulk action is retried with the
+`up_to` of its first attempt, so it never affects newer dead letters.
 """
 
 from __future__ import annotations
@@ -24,13 +26,16 @@ from thaiyyal.models import Execution, Write, parse_execution, parse_writes
 
 T = TypeVar("T")
 _UNSET: Final = object()
-# A change of many goes on at the node while the client waits.
+# The node responds to a bulk action only when it has finished.
 _bulk_timeout_s: Final = 600.0
 
 
 @dataclass(frozen=True, slots=True)
 class DeadLetter:
-    """A step that failed for good and waits. `raw` has everything that the node said, `inputs` what the step gets."""
+    """A step that failed permanently and waits for an operator.
+
+    `inputs` holds the step's inputs, and `raw` is the full response.
+    """
 
     id: str
     kind: str
@@ -60,7 +65,7 @@ class DeadLetter:
 
 @dataclass(frozen=True, slots=True)
 class DeadLetterGroup:
-    """Dead letters whose failures are alike; `sample` is the id of the newest."""
+    """A group of dead letters with similar failures. `sample` is the id of the newest."""
 
     fingerprint: str
     count: int
@@ -76,7 +81,7 @@ class DeadLetterGroup:
 
 @dataclass(frozen=True, slots=True)
 class DeadLetterBulkResult:
-    """How many letters matched, and how many this call has changed; some of them in `sample`."""
+    """The number of dead letters that a bulk action `matched` and changed (`done`), with a `sample` of them."""
 
     matched: int
     done: int
@@ -86,7 +91,7 @@ class DeadLetterBulkResult:
 
 
 class DeadLetterCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.dead_letters`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -94,13 +99,13 @@ class DeadLetterCalls:
     async def list(
         self, *, limit: int = 50, cursor: str | None = None, **filters: Any
     ) -> tuple[tuple[DeadLetter, ...], str | None]:
-        """Newest first, and a cursor that continues."""
+        """Return a page of dead letters, newest first, and the cursor for the next page."""
         query = _query(filters) | {"limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
         response = await self._connection.call("GET", "/v1/dead-letters", query=query)
         return tuple(_parse_dead_letter(item) for item in response["dead_letters"]), response["cursor"]
 
     async def groups(self, *, limit: int = 100, **filters: Any) -> tuple[DeadLetterGroup, ...]:
-        """Letters whose failures are alike, largest group first."""
+        """Group dead letters by similar failures, largest group first."""
         query = _query(filters) | {"limit": str(limit)}
         response = await self._connection.call("GET", "/v1/dead-letters:groups", query=query)
         return tuple(
@@ -108,43 +113,43 @@ class DeadLetterCalls:
         )
 
     async def get(self, letter_id: str, *, inputs: bool = False) -> DeadLetter:
-        """One; with `inputs` what its step gets. `not_found` when it waits no more."""
+        """Return a dead letter, optionally with its step's `inputs`. Once handled, it fails with `not_found`."""
         query = {"inputs": "1"} if inputs else {}
         return _parse_dead_letter(await self._connection.call("GET", _path(letter_id), query=query))
 
     async def redrive(self, letter_id: str, *, input: Any = _UNSET) -> Execution:
-        """Try its step again, attempts counted anew; `input` is what the step gets in place of what it had.
+        """Retry the step of a dead letter with a fresh attempt count. `input` replaces the step's input.
 
-        A write that is in doubt keeps its idempotency key, unless you edit the input: it may then take effect twice.
-        The error is `conflict` if the input cannot be edited, or if a loop could repeat its writes.
+        An in-doubt write keeps its idempotency key, unless you edit the input. It may then take effect twice. The error
+        is `conflict` if the input cannot be edited, or if a loop could repeat its writes.
         """
         body = None if input is _UNSET else {"input": await upload_if_large(self._connection, input)}
         return await self._change(letter_id, "redrive", body)
 
     async def resolve(self, letter_id: str, value: Any) -> Execution:
-        """Take the value as the result of its step, and go on."""
+        """Continue the execution with `value` as the result of the failed step."""
         return await self._change(
             letter_id, "resolve", {"value": await upload_if_large(self._connection, value)}
         )
 
     async def purge(self, letter_id: str) -> Execution:
-        """Its step fails after all, with the error that it had."""
+        """Discard a dead letter, so that its step fails with the original error."""
         return await self._change(letter_id, "purge", None)
 
     async def redrive_all(
         self, *, all: bool = False, dry_run: bool = False, **filters: Any
     ) -> DeadLetterBulkResult:
-        """All that match now; without a filter `all` must be true."""
+        """Redrive all dead letters that match now. Without a filter, `all` must be true."""
         return await self._change_all("redrive", filters, all=all, dry_run=dry_run)
 
     async def purge_all(
         self, *, all: bool = False, dry_run: bool = False, **filters: Any
     ) -> DeadLetterBulkResult:
-        """All that match now; without a filter `all` must be true."""
+        """Purge all dead letters that match now. Without a filter, `all` must be true."""
         return await self._change_all("purge", filters, all=all, dry_run=dry_run)
 
     async def export(self, *, inputs: bool = False, **filters: Any) -> AsyncIterator[DeadLetter]:
-        """Every one that matches, newest first."""
+        """Stream all matching dead letters, newest first."""
         query = _query(filters) | ({"inputs": "1"} if inputs else {})
         path = "/v1/dead-letters:export" + (f"?{urlencode(query)}" if query else "")
         rest = b""
@@ -175,7 +180,7 @@ class DeadLetterCalls:
 
 
 class SyncDeadLetters:
-    """`SyncClient.dead_letters`: the methods of `LetterCalls`, blocking."""
+    """The blocking version of `DeadLetterCalls`, available as `SyncClient.dead_letters`."""
 
     def __init__(self, calls: DeadLetterCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
@@ -184,40 +189,40 @@ class SyncDeadLetters:
     def list(
         self, *, limit: int = 50, cursor: str | None = None, **filters: Any
     ) -> tuple[tuple[DeadLetter, ...], str | None]:
-        """See LetterCalls.list."""
+        """See `DeadLetterCalls.list`."""
         found = self._wait(self._calls.list(limit=limit, cursor=cursor, **filters))
         return cast(tuple[tuple[DeadLetter, ...], str | None], found)
 
     def groups(self, *, limit: int = 100, **filters: Any) -> tuple[DeadLetterGroup, ...]:
-        """See LetterCalls.groups."""
+        """See `DeadLetterCalls.groups`."""
         return cast(tuple[DeadLetterGroup, ...], self._wait(self._calls.groups(limit=limit, **filters)))
 
     def get(self, letter_id: str, *, inputs: bool = False) -> DeadLetter:
-        """See LetterCalls.get."""
+        """See `DeadLetterCalls.get`."""
         return cast(DeadLetter, self._wait(self._calls.get(letter_id, inputs=inputs)))
 
     def redrive(self, letter_id: str, **options: Any) -> Execution:
-        """See LetterCalls.redrive."""
+        """See `DeadLetterCalls.redrive`."""
         return cast(Execution, self._wait(self._calls.redrive(letter_id, **options)))
 
     def resolve(self, letter_id: str, value: Any) -> Execution:
-        """See LetterCalls.resolve."""
+        """See `DeadLetterCalls.resolve`."""
         return cast(Execution, self._wait(self._calls.resolve(letter_id, value)))
 
     def purge(self, letter_id: str) -> Execution:
-        """See LetterCalls.purge."""
+        """See `DeadLetterCalls.purge`."""
         return cast(Execution, self._wait(self._calls.purge(letter_id)))
 
     def redrive_all(self, **options: Any) -> DeadLetterBulkResult:
-        """See LetterCalls.redrive_all."""
+        """See `DeadLetterCalls.redrive_all`."""
         return cast(DeadLetterBulkResult, self._wait(self._calls.redrive_all(**options)))
 
     def purge_all(self, **options: Any) -> DeadLetterBulkResult:
-        """See LetterCalls.purge_all."""
+        """See `DeadLetterCalls.purge_all`."""
         return cast(DeadLetterBulkResult, self._wait(self._calls.purge_all(**options)))
 
     def export(self, *, inputs: bool = False, **filters: Any) -> Iterator[DeadLetter]:
-        """See LetterCalls.export; by pages, as it is read."""
+        """Yield all matching dead letters, newest first, and fetch pages as they are needed."""
         cursor: str | None = None
         while True:
             page, cursor = self.list(limit=200, cursor=cursor, **filters)
@@ -239,7 +244,7 @@ def _parse_dead_letter(item: Mapping[str, Any]) -> DeadLetter:
     known = {name: item[name] for name in DeadLetter.__dataclass_fields__ if name in item}
     known["path"], known["errors"] = tuple(item["path"]), tuple(item["errors"])
     known["writes"] = parse_writes(item)
-    # Release 0.22.0 reports a doubt only through the error code.
+    # Release 0.22.0 reports an in-doubt write only through the error code.
     known.setdefault("in_doubt", item["error"].get("code") == "outcome_unknown")
     return DeadLetter(**known | {"raw": item})
 

@@ -1,9 +1,9 @@
-"""Small values that the cluster keeps under names: `client.values`.
+"""`client.values`: the key-value store of the cluster.
 
     flag = await client.values.put("flags/new-checkout", True)
-    await client.values.put("flags/new-checkout", False, if_revision=flag.revision)     # only if nobody changed it
+    await client.values.put("flags/new-checkout", False, if_revision=flag.revision)  # compare and set
 
-Linearizable: who reads after a change was answered sees it, whichever node is asked.
+The store is linearizable. Once a write has returned, every later read sees it, on any node.
 """
 
 from __future__ import annotations
@@ -21,33 +21,33 @@ _STALE: Final = {"consistency": "stale"}
 
 @dataclass(frozen=True, slots=True)
 class Value:
-    """A value as it was at one revision; no other value ever has the same one."""
+    """A value at one revision. Revisions are unique across all values."""
 
     key: str
     value: Any
     revision: int
     changed_at: str
     classes: tuple[str, ...] = ()
-    """With any, `value` is a mask for who may not read them."""
+    """The data classes of the value. `value` is masked for callers who may not read them."""
 
 
 class ValueCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client.
+    """The methods of `client.values`. Each can raise `ApiError` or `Unreachable`.
 
-    Each change has a key of its own, so that repeating it after a lost answer changes nothing more.
+    Every write has its own idempotency key, so a retry after a lost response is safe.
     """
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def get(self, key: str, *, stale: bool = False) -> Value:
-        """`not_found` without one. `stale`: as the node's replica has it, also where no leader is reached."""
+        """Return a value, or fail with `not_found`. `stale` reads the node's replica, even without a leader."""
         return _parse_value(await self._connection.call("GET", _path(key), query=_STALE if stale else None))
 
     async def list(
         self, *, prefix: str = "", limit: int = 100, cursor: str | None = None, stale: bool = False
     ) -> tuple[tuple[Value, ...], str | None]:
-        """In the order of keys, and a cursor that continues."""
+        """Return a page of values, sorted by key, and the cursor for the next page."""
         query = {"prefix": prefix, "limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
         response = await self._connection.call("GET", "/v1/kv", query=query | _STALE if stale else query)
         return tuple(map(_parse_value, response["items"])), response["cursor"]
@@ -61,9 +61,13 @@ class ValueCalls:
         classes: str | Sequence[str] | None = None,
         subject: str | Sequence[str] | None = None,
     ) -> Value:
-        """Keep a JSON value of up to 32 KiB. `if_revision`: only instead of that one, 0: only where there is none;
-        else `conflict`. `classes`: of data, such as `payment`; `subject`: whom it is about. Each change of such a
-        value gives them again."""
+        """Store a JSON value of up to 32 KiB.
+
+        With `if_revision`, the call fails with `conflict` unless that is the current revision. 0 requires a new key.
+
+        `classes` gives the value's data classes, such as `payment`, and `subject` its data subject. Pass them again
+        with every update of such a value.
+        """
         more = {"if_revision": if_revision, "class": classes, "subject": subject}
         body = {"value": value} | {name: each for name, each in more.items() if each is not None}
         return _parse_value(
@@ -71,26 +75,26 @@ class ValueCalls:
         )
 
     async def delete(self, key: str, *, if_revision: int | None = None) -> None:
-        """`not_found` without one."""
+        """Delete a value, or fail with `not_found`."""
         query = {} if if_revision is None else {"if_revision": str(if_revision)}
         await self._connection.call("DELETE", _path(key), query=query, key=secrets.token_hex(12))
 
 
 class SyncValues:
-    """`SyncClient.values`: the methods of `ValueCalls`, blocking."""
+    """The blocking version of `ValueCalls`, available as `SyncClient.values`."""
 
     def __init__(self, calls: ValueCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def get(self, key: str, *, stale: bool = False) -> Value:
-        """See ValueCalls.get."""
+        """See `ValueCalls.get`."""
         return cast(Value, self._wait(self._calls.get(key, stale=stale)))
 
     def list(
         self, *, prefix: str = "", limit: int = 100, cursor: str | None = None, stale: bool = False
     ) -> tuple[tuple[Value, ...], str | None]:
-        """See ValueCalls.list."""
+        """See `ValueCalls.list`."""
         found = self._wait(self._calls.list(prefix=prefix, limit=limit, cursor=cursor, stale=stale))
         return cast(tuple[tuple[Value, ...], str | None], found)
 
@@ -103,7 +107,7 @@ class SyncValues:
         classes: str | Sequence[str] | None = None,
         subject: str | Sequence[str] | None = None,
     ) -> Value:
-        """See ValueCalls.put."""
+        """See `ValueCalls.put`."""
         return cast(
             Value,
             self._wait(
@@ -112,7 +116,7 @@ class SyncValues:
         )
 
     def delete(self, key: str, *, if_revision: int | None = None) -> None:
-        """See ValueCalls.delete."""
+        """See `ValueCalls.delete`."""
         self._wait(self._calls.delete(key, if_revision=if_revision))
 
 

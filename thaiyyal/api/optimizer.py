@@ -1,10 +1,10 @@
-"""What the history says could be better, and trying it: `client.optimizing`.
+"""`client.optimizing`: optimizer suggestions, experiments and simulations.
 
     found = await client.optimizing.look("order")
     await client.optimizing.try_out("order", [each["number"] for each in found["suggestions"][:2]])
     await client.optimizing.what_if("order", workers=6, rate=2)
 
-Answers are the objects of the HTTP API. A number stands for one change, and is never given to another.
+Results are the JSON objects of the HTTP API. A suggestion's number identifies one change, and is never reused.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _ANALYSIS_TIMEOUT_S: Final = 310.0  # a node gives up waiting after 300 s
 
 
 class ExperimentOptions(TypedDict, total=False):
-    """As those of `ReleaseCalls.release`; `steps` are 5, 25 and 100 % where none are given."""
+    """The canary options of an experiment, as in `ReleaseCalls.release`. `steps` defaults to 5, 25 and 100%."""
 
     steps: Sequence[float] | None
     every_s: float | None
@@ -30,30 +30,30 @@ class ExperimentOptions(TypedDict, total=False):
 
 
 class OptimizerCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.optimizing`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def suggestions(self, workflow_id: str) -> JsonObject:
-        """What the last look has found, what is being tried, and the `outcomes` of earlier ones."""
+        """Return the suggestions of the last analysis, the running experiment, and earlier `outcomes`."""
         return await self._call("GET", _path(workflow_id))
 
     async def look(self, workflow_id: str) -> JsonObject:
-        """The same, after the rules have looked at once."""
+        """Analyze the workflow now, and return the same result as `suggestions`."""
         return cast(
             JsonObject,
             await self._connection.call("POST", _path(workflow_id, "look"), answer_s=_ANALYSIS_TIMEOUT_S),
         )
 
     async def suggestion(self, workflow_id: str, number: int) -> JsonObject:
-        """One, with the definition `before` and `after` it."""
+        """Return a suggestion, with the definition `before` and `after` the change."""
         return await self._call("GET", _path(workflow_id, number))
 
     async def plan(
         self, workflow_id: str, numbers: Sequence[int], **terms: Unpack[ExperimentOptions]
     ) -> JsonObject:
-        """What `try_out` would do, and how long that `takes_s`; nothing is changed."""
+        """Report what `try_out` would do and how long it would take (`takes_s`), without changing anything."""
         body = _without_none(numbers=list(numbers), **terms)
         return await query_tables(self._connection, "POST", _path(workflow_id, "plan"), {}, body)
 
@@ -65,18 +65,24 @@ class OptimizerCalls:
         reason: str = "",
         **terms: Unpack[ExperimentOptions],
     ) -> JsonObject:
-        """Begins a release of them, which is turned back unless they keep their promises. Two that touch one step are
-        tried one after the other."""
+        """Start an experiment that applies these suggestions in a canary release.
+
+        The release is rolled back unless it delivers the predicted gains. Suggestions that change the same step are
+        tested one after the other.
+        """
         body = _without_none(numbers=list(numbers), reason=reason, **terms)
         return await query_tables(self._connection, "POST", _path(workflow_id, "try"), {}, body)
 
     async def decline(self, workflow_id: str, number: int, *, reason: str = "") -> JsonObject:
-        """It comes back only when its evidence has doubled."""
+        """Decline a suggestion. It reappears only when its evidence has doubled."""
         body = _without_none(reason=reason)
         return await self._call("POST", _path(workflow_id, number, "decline"), body)
 
     async def set_auto(self, workflow_id: str, on: bool) -> JsonObject:
-        """Whether the cluster tries by itself what cannot change a result. `conflict` for a workflow kept in Git."""
+        """Turn automatic experiments on or off. They cover only suggestions that cannot change a result.
+
+        This fails with `conflict` for a workflow that is managed in Git.
+        """
         return await self._call("PUT", _path(workflow_id, "auto"), {"on": on})
 
     async def what_if(
@@ -90,9 +96,12 @@ class OptimizerCalls:
         suggestion: int | None = None,
         last_s: float | None = None,
     ) -> JsonObject:
-        """The executions of the last week again, on paper: with so many `workers` of so many `slots`, `rate` times as
-        many starts, and another definition or that of a `suggestion`. `prediction` is None where nothing can be
-        promised, and `text` says why."""
+        """Simulate the last week's executions under different conditions.
+
+        You can change the number of `workers` and their `slots`, multiply the starts by `rate`, and use another
+        `workflow` definition or that of a `suggestion`. If no reliable prediction is possible, `prediction` is None and
+        `text` says why.
+        """
         body = _without_none(workers=workers, slots=slots, rate=rate, suggestion=suggestion, last_s=last_s)
         if workflow is not None:
             body["workflow"] = parse_payload(workflow)
@@ -104,42 +113,42 @@ class OptimizerCalls:
 
 
 class SyncOptimizer:
-    """The methods of `Optimizing`, blocking."""
+    """The blocking version of `OptimizerCalls`."""
 
     def __init__(self, calls: OptimizerCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def suggestions(self, workflow_id: str) -> JsonObject:
-        """See Optimizing.suggestions."""
+        """See `OptimizerCalls.suggestions`."""
         return cast(JsonObject, self._wait(self._calls.suggestions(workflow_id)))
 
     def look(self, workflow_id: str) -> JsonObject:
-        """See Optimizing.look."""
+        """See `OptimizerCalls.look`."""
         return cast(JsonObject, self._wait(self._calls.look(workflow_id)))
 
     def suggestion(self, workflow_id: str, number: int) -> JsonObject:
-        """See Optimizing.suggestion."""
+        """See `OptimizerCalls.suggestion`."""
         return cast(JsonObject, self._wait(self._calls.suggestion(workflow_id, number)))
 
     def plan(self, workflow_id: str, numbers: Sequence[int], **options: Any) -> JsonObject:
-        """See Optimizing.plan."""
+        """See `OptimizerCalls.plan`."""
         return cast(JsonObject, self._wait(self._calls.plan(workflow_id, numbers, **options)))
 
     def try_out(self, workflow_id: str, numbers: Sequence[int], **options: Any) -> JsonObject:
-        """See Optimizing.try_out."""
+        """See `OptimizerCalls.try_out`."""
         return cast(JsonObject, self._wait(self._calls.try_out(workflow_id, numbers, **options)))
 
     def decline(self, workflow_id: str, number: int, **options: Any) -> JsonObject:
-        """See Optimizing.decline."""
+        """See `OptimizerCalls.decline`."""
         return cast(JsonObject, self._wait(self._calls.decline(workflow_id, number, **options)))
 
     def set_auto(self, workflow_id: str, on: bool) -> JsonObject:
-        """See Optimizing.set_auto."""
+        """See `OptimizerCalls.set_auto`."""
         return cast(JsonObject, self._wait(self._calls.set_auto(workflow_id, on)))
 
     def what_if(self, workflow_id: str, **options: Any) -> JsonObject:
-        """See Optimizing.what_if."""
+        """See `OptimizerCalls.what_if`."""
         return cast(JsonObject, self._wait(self._calls.what_if(workflow_id, **options)))
 
 

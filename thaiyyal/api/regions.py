@@ -1,9 +1,11 @@
-"""Where a cluster's nodes stand, and what is done with a region: `client.regions` of a `Client` or a `SyncClient`.
+"""`client.regions`: region status, region draining and outage drills.
 
-if (await client.regions.view()).survives_any_loss:
-    drill = await client.regions.drill("eu-west", for_s=600)
-    async for drill in client.regions.follow(drill):
-        print(drill.phase, drill.detail)
+For example:
+
+    if (await client.regions.view()).survives_any_loss:
+        drill = await client.regions.drill("eu-west", for_s=600)
+        async for drill in client.regions.follow(drill):
+            print(drill.phase, drill.detail)
 """
 
 from __future__ import annotations
@@ -21,13 +23,17 @@ from thaiyyal.models import parse_dataclass
 
 _POLL_S: Final = 0.5
 _leader_silence_s_max: Final = 180.0
-"""Beyond the time of a drill: its preparation and the return of its nodes are bounded by less."""
+"""The time to wait for a leader beyond a drill's duration. Its preparation and recovery take less."""
 _PHASES: Final = ("preparing", "silent", "returning", "ended")
 
 
 @dataclass(frozen=True, slots=True)
 class RegionDrain:
-    """`drained`: the region does not lead, and no task is left there. `steps_waiting` may run nowhere else."""
+    """The progress of draining a region.
+
+    `drained` means that the region has neither the leader nor any tasks. `steps_waiting` counts the steps that may not
+    run in any other region.
+    """
 
     region: str
     draining: bool
@@ -43,8 +49,13 @@ class RegionDrain:
 
 @dataclass(frozen=True, slots=True)
 class Drill:
-    """`phase`: preparing, silent, returning, ended. `outcome`: completed, stopped, ended_early or called_off.
-    `pause_s`: for how long nobody decided. `detail`: what it waits for, or its report."""
+    """A simulated outage of a region.
+
+    - `phase`: `preparing`, `silent`, `returning` or `ended`.
+    - `outcome`: `completed`, `stopped`, `ended_early` or `called_off`.
+    - `pause_s`: how long the cluster could not commit anything.
+    - `detail`: what the drill is waiting for, or its final report.
+    """
 
     number: int
     region: str
@@ -69,14 +80,17 @@ class Drill:
 
     @property
     def has_ended(self) -> bool:
-        """Its report is complete."""
+        """Whether the drill has ended and its report is complete."""
         return self.phase == "ended"
 
 
 @dataclass(frozen=True, slots=True)
 class Region:
-    """`name` "": the nodes that name none. `status`: up, partly_up, down, or silent in a drill. `witnesses` are
-    among the `voters`. `round_trips_ms`: by the name of the other region, as far as they are measured."""
+    """The status of one region. An empty `name` groups the nodes that have no region.
+
+    `status` is `up`, `partly_up`, `down`, or `silent` during a drill. `voters` includes the `witnesses`.
+    `round_trips_ms` has the measured round-trip times, keyed by the other region.
+    """
 
     name: str
     status: str
@@ -94,8 +108,11 @@ class Region:
 
 @dataclass(frozen=True, slots=True)
 class RegionsOverview:
-    """All regions; none if no node names one. `fatal`: those whose loss would stop the cluster; `missing`: what would
-    change that. Without `leader_id` it is what the node `answered_by` sees, and what only a leader knows is None."""
+    """The status of all regions. `regions` is empty if no node has a region.
+
+    `fatal` lists the regions whose loss would stop the cluster, and `missing` says what would fix that. Without a
+    `leader_id`, this is the view of the node `answered_by`, and the fields that only a leader knows are None.
+    """
 
     regions: tuple[Region, ...]
     leader_id: str | None
@@ -104,29 +121,29 @@ class RegionsOverview:
     verdict: str
     missing: tuple[str, ...]
     warnings: tuple[str, ...]  # about `--home`
-    plans: tuple[str, ...]  # what is done about votes and the leader once it has been quiet
+    plans: tuple[str, ...]  # changes of voters and leader that wait for a stable cluster
     commit_ms: float | None
     drills: tuple[Drill, ...]  # newest first
     answered_by: str = ""
-    answered_in: str = ""  # its region
-    silent: bool = False  # it is, in a drill
+    answered_in: str = ""  # the region of the responding node
+    silent: bool = False  # the responding node is silenced by a drill
     time: str = ""
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
     @property
     def drill(self) -> Drill | None:
-        """The one that runs."""
+        """The running drill, if there is one."""
         return next((drill for drill in self.drills if not drill.has_ended), None)
 
 
 class RegionCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.regions`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def view(self) -> RegionsOverview:
-        """Nodes, voters and round trips of each region, whether any loss is survived, drains and drills."""
+        """Return the nodes, voters and round-trip times of each region, with fault tolerance, drains and drills."""
         response = await self._connection.call("GET", "/v1/regions")
         changed = {
             "regions": tuple(map(_parse_region, response["regions"])),
@@ -137,30 +154,36 @@ class RegionCalls:
         return parse_dataclass(RegionsOverview, response | changed)
 
     async def drain(self, region: str) -> RegionDrain:
-        """The leader leaves it, its tasks end, and new ones go elsewhere. `conflict` for the last region."""
+        """Move the leader and new tasks out of a region, and let its running tasks finish.
+
+        This fails with `conflict` for the last remaining region.
+        """
         return _parse_drain(await self._connection.call("POST", _path(region, "drain"), body={"on": True}))
 
     async def undrain(self, region: str) -> RegionDrain:
-        """It gets tasks again, and may lead."""
+        """Let a drained region receive tasks and host the leader again."""
         return _parse_drain(await self._connection.call("POST", _path(region, "drain"), body={"on": False}))
 
     async def drill(self, region: str, *, for_s: float) -> Drill:
-        """Once its writes have ended, its nodes are silent for so long. Returns while that is being prepared.
+        """Start a drill that silences a region's nodes for `for_s` seconds, once their write steps have ended.
 
-        `conflict` if the cluster would not survive it now, or another drill runs."""
+        This returns while the drill is being prepared. It fails with `conflict` if the cluster would not survive the
+        drill now, or if another drill is running.
+        """
         return _parse_drill(
             await self._connection.call("POST", _path(region, "drill"), body={"for_s": for_s})
         )
 
     async def end_drill(self, region: str) -> Drill:
-        """Its nodes are to speak again. `not_found` if no drill of it runs."""
+        """End a region's drill early, or fail with `not_found` if none is running."""
         return _parse_drill(await self._connection.call("DELETE", _path(region, "drill"), repeatable=False))
 
     async def follow(self, drill: Drill) -> AsyncIterator[Drill]:
-        """The drill each time that its phase or its `detail` changes, the ended one last.
+        """Yield the drill whenever its `phase` or `detail` changes, until it has ended.
 
-        The nodes that this client knows may be the silent ones: it asks on until they speak again, and raises
-        Unreachable only when no leader was heard for the time of the drill and three minutes."""
+        The client's own nodes may be the silenced ones, so polling continues until they return. `Unreachable` is raised
+        only if no leader responds for the drill's duration plus three minutes.
+        """
         yield drill
         heard_at = time.monotonic()
         while not drill.has_ended:
@@ -195,34 +218,34 @@ class RegionCalls:
 
 
 class SyncRegions:
-    """`SyncClient.regions`: the methods of `RegionCalls`, blocking."""
+    """The blocking version of `RegionCalls`, available as `SyncClient.regions`."""
 
     def __init__(self, calls: RegionCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def view(self) -> RegionsOverview:
-        """See RegionCalls.view."""
+        """See `RegionCalls.view`."""
         return cast(RegionsOverview, self._wait(self._calls.view()))
 
     def drain(self, region: str) -> RegionDrain:
-        """See RegionCalls.drain."""
+        """See `RegionCalls.drain`."""
         return cast(RegionDrain, self._wait(self._calls.drain(region)))
 
     def undrain(self, region: str) -> RegionDrain:
-        """See RegionCalls.undrain."""
+        """See `RegionCalls.undrain`."""
         return cast(RegionDrain, self._wait(self._calls.undrain(region)))
 
     def drill(self, region: str, *, for_s: float) -> Drill:
-        """See RegionCalls.drill."""
+        """See `RegionCalls.drill`."""
         return cast(Drill, self._wait(self._calls.drill(region, for_s=for_s)))
 
     def end_drill(self, region: str) -> Drill:
-        """See RegionCalls.end_drill."""
+        """See `RegionCalls.end_drill`."""
         return cast(Drill, self._wait(self._calls.end_drill(region)))
 
     def follow(self, drill: Drill) -> Iterator[Drill]:
-        """See RegionCalls.follow."""
+        """See `RegionCalls.follow`."""
         changes = self._calls.follow(drill)
 
         async def step() -> Drill | None:
@@ -233,7 +256,7 @@ class SyncRegions:
 
 
 def _has_progressed(found: Drill, previous: Drill, *, is_from_leader: bool) -> bool:
-    """A node without a leader may know less than was told before: of it only a later phase counts."""
+    """Return whether a drill has progressed. A leaderless node may be stale, so only a later phase counts."""
     if found.phase not in _PHASES or previous.phase not in _PHASES:
         return found.phase != previous.phase
     ahead = _PHASES.index(found.phase) - _PHASES.index(previous.phase)

@@ -1,6 +1,8 @@
-"""What a step package is written against, beside `step_type`. It needs nothing but Python.
+"""The interfaces that step packages use in addition to `step_type`. They need only the standard library.
 
-`fields.py`, `connections.py` and `triggers.py` have what authors use. `describing.py` makes JSON Schema of their
-annotations (`hints.py`) and docstrings (`docstrings.py`). `calling.py` fills their parameters with what `plain.py` has
-carried to them.
+Start with `connections.py`, `triggers.py` and `fields.py`, which package authors use. `certificates.py` and `meters.py`
+implement parts of the step context.
+
+`introspection.py` describes a package as JSON Schema, from its annotations (`type_hints.py`) and docstrings
+(`docstrings.py`). `invocation.py` calls its functions with the values that `serialization.py` decodes.
 """

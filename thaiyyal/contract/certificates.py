@@ -1,4 +1,4 @@
-"""What `ctx.certificate()` gives: the name of a step for mutual TLS, in the forms that libraries take."""
+"""The result of `ctx.certificate()`: a step's workload identity certificate for mutual TLS."""
 
 from __future__ import annotations
 
@@ -15,11 +15,13 @@ FOLDER_PREFIX = "thaiyyal-certificate-"
 
 
 class StepCertificate:
-    """A certificate with its key. Its files are written when first asked for, and removed when the step returns.
+    """A certificate and its private key, in the forms that common libraries accept.
 
-    requests.get(url, cert=certificate.files)
-    urlopen(url, context=certificate.ssl_context())
-    psycopg.connect(…, sslcert=certificate.certificate_file, sslkey=certificate.key_file)
+    The files are written on first access, and removed when the step returns.
+
+        requests.get(url, cert=certificate.files)
+        urlopen(url, context=certificate.ssl_context())
+        psycopg.connect(…, sslcert=certificate.certificate_file, sslkey=certificate.key_file)
     """
 
     def __init__(
@@ -35,7 +37,7 @@ class StepCertificate:
         self.certificate_pem = certificate_pem
         self.key_pem = key_pem
         self.authorities_pem = authorities_pem
-        """The CAs of steps: for verifying another step, not a server."""
+        """The CAs that issue step certificates. Use them to verify another step, not a server."""
         self.expires_at = expires_at
         self._folder = ""
         self._is_closed = False
@@ -61,17 +63,20 @@ class StepCertificate:
 
     @property
     def files(self) -> tuple[str, str]:
-        """(certificate, key)"""
+        """The paths of the certificate and the key."""
         return self.certificate_file, self.key_file
 
     def ssl_context(self, *, cafile: str | None = None, cadata: str | None = None) -> ssl.SSLContext:
-        """A client's that shows this certificate. It verifies the server by these CAs, else by those of the system."""
+        """Return a client SSL context that presents this certificate.
+
+        It verifies the server against `cafile` or `cadata`, or by default against the system's CAs.
+        """
         context = ssl.create_default_context(cafile=cafile, cadata=cadata)
         context.load_cert_chain(*self.files)
         return context
 
     def close(self) -> None:
-        """Remove its files. The runner calls this."""
+        """Remove the certificate's files. The runner calls this."""
         with self._lock:
             self._is_closed = True
             if self._folder:

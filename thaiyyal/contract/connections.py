@@ -1,4 +1,4 @@
-"""A type of connection: the fields that reach a system, and how it is opened, tested and closed."""
+"""The base class for connection types, which define their fields and how to open, test and close them."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ _DEFAULT_PORTS: Final = {"http": 80, "https": 443, "ws": 80, "wss": 443}
 
 
 class ConnectionFailed(StepFailed):
-    """The other side was not reached, or did not let us in: nothing of the step has been sent.
+    """Raised if the external system is unreachable or denies access, before the step has sent anything.
 
-    `field` is the connection's field to correct, such as `password`. The next step opens the connection anew.
+    `field` names the connection field to correct, such as `password`. The next step reopens the connection.
     """
 
     def __init__(
@@ -33,7 +33,7 @@ class ConnectionFailed(StepFailed):
 
 
 class Guard(Protocol):
-    """Who says what a connection may reach: the node, or a test."""
+    """Decides which hosts and paths a connection may reach. The node or a test provides it."""
 
     async def reach(self, host: str, port: int) -> list[str]: ...
 
@@ -44,16 +44,19 @@ _registered: dict[str, type[Connection]] = {}
 
 
 def registered() -> Mapping[str, type[Connection]]:
-    """The types of connection in imported modules, by name."""
+    """Return the connection types that imported modules have defined, by name."""
     return MappingProxyType(_registered)
 
 
 @dataclass_transform(kw_only_default=True)
 class Connection:
-    """Annotated attributes of a subclass are its fields, unless they begin with `_`; one without a default is required.
+    """The base class of connection types. One instance serves many steps concurrently.
 
-    The type is named as the class in lower case, or by `class Shop(Connection, name="acme")`. A class whose name begins
-    with `_` is only a base for others. One object serves many steps at once.
+    The annotated attributes of a subclass are its fields, unless they start with `_`. A field without a default is
+    required.
+
+    The type's name is the lowercase class name, unless you pass `name="acme"` in the class statement. A class whose
+    name starts with `_` is only a base for other types.
     """
 
     type_name: ClassVar[str] = ""
@@ -90,7 +93,7 @@ class Connection:
         _registered[cls.type_name] = cls
 
     def __init__(self, **fields: Any) -> None:
-        """Raises ConnectionFailed for a field that is unknown or missing."""
+        """Set the fields, or raise `ConnectionFailed` if one is unknown or missing."""
         for name in fields.keys() - set(self.field_names):
             text = (
                 f"in this version of its package, a connection of type {self.type_name} has no field {name}"
@@ -107,17 +110,20 @@ class Connection:
         return f"<connection of type {self.type_name}>"
 
     async def open(self) -> None:
-        """Called before the first use. Whatever it raises counts as ConnectionFailed."""
+        """Open the connection before its first use. Any exception is reported as `ConnectionFailed`."""
 
     async def close(self) -> None:
-        """Called after the last use, if `open` has returned."""
+        """Close the connection after its last use. This is called only if `open` succeeded."""
 
     async def test(self) -> str:
-        """Ask the other side something that changes nothing, and say in a line who has answered."""
+        """Send a read-only request, and return one line that describes the responding system."""
         return "opened"
 
     def addresses(self) -> Sequence[tuple[str, int]]:
-        """The hosts and ports that `open` dials; they are checked before. By default `host` and `port`, or `url`."""
+        """Return the hosts and ports that `open` connects to, so that they can be checked first.
+
+        The default uses the fields `host` and `port`, or `url`.
+        """
         given = {name: getattr(self, name) for name in ("host", "port", "url") if name in self.field_names}
         found = [(str(given["host"]), int(given.get("port") or 443))] if given.get("host") else []
         if given.get("url"):
@@ -134,19 +140,20 @@ class Connection:
         return found
 
     async def reach(self, host: str, port: int) -> list[str]:
-        """The checked IP addresses of a host: call it before dialling one that the server names.
+        """Check a host against the egress policy, and return its IP addresses.
 
-        Raises ConnectionFailed, which says what to allow.
+        Call this before connecting to a host that the server names. A denial raises `ConnectionFailed`, which says what
+        to allow.
         """
         return [host] if self._guard is None else await self._guard.reach(host, port)
 
     async def reach_path(self, path: str) -> str:
-        """The real path of a file of the node's machine, if the connection may use it. Raises ConnectionFailed."""
+        """Return the real path of a file on the node, or raise `ConnectionFailed` if access is not allowed."""
         return path if self._guard is None else await self._guard.reach_path(path)
 
 
 async def open_guarded(connection: Connection, guard: Guard | None) -> None:
-    """Check its addresses, then open it. Raises ConnectionFailed."""
+    """Check the addresses of a connection, and open it. Raises `ConnectionFailed`."""
     connection._guard = guard
     try:
         for host, port in connection.addresses():

@@ -1,4 +1,4 @@
-"""What a docstring says of a function and its parameters, in the styles of Google, NumPy and Sphinx."""
+"""Parses the summary and the parameters of Google, NumPy and Sphinx docstrings."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 docstring_chars_max: Final = 50_000  # the rest is not read
-text_chars_max: Final = 400  # of a summary, and of what is said of one parameter
+text_chars_max: Final = 400  # for a summary or a parameter description
 
 _PARAMETERS: Final = frozenset(
     {"args", "arguments", "parameters", "params", "keyword args", "keyword arguments", "other parameters"}
@@ -25,7 +25,7 @@ _ROLE: Final = re.compile(r":(?:\w{1,20}:){1,2}`[~.!]?([^`<]{1,200})(?:<[^`]{0,2
 
 @dataclass
 class Docstring:
-    """`texts` and `types` are by the names of parameters; a type is the text that stands there."""
+    """A parsed docstring. `texts` and `types` map parameter names to descriptions and unparsed types."""
 
     summary: str = ""
     returns: str = ""
@@ -34,7 +34,7 @@ class Docstring:
 
 
 def read_docstring(text: str) -> Docstring:
-    """Of a text as `inspect.getdoc` gives it. What is in no known style is passed over."""
+    """Parse a docstring as `inspect.getdoc` returns it. Text in an unknown style is ignored."""
     lines = text[:docstring_chars_max].expandtabs().splitlines()
     found = Docstring(summary=_summary(lines))
     for head, rest in _blocks(lines):
@@ -54,7 +54,7 @@ def read_docstring(text: str) -> Docstring:
 
 
 def shortened(text: str) -> str:
-    """In one line, without the marks of reStructuredText, and cut behind a sentence where it is too long."""
+    """Return the text as one line without reStructuredText markup. Long text is cut after a sentence."""
     text = " ".join(text[: 10 * text_chars_max].split()).encode("utf-8", "replace").decode()
     text = _ROLE.sub(lambda role: f"`{role[1].strip()}`", text).replace("``", "`")
     if len(text) <= text_chars_max:
@@ -73,7 +73,7 @@ def _summary(lines: Sequence[str]) -> str:
 
 
 def _heading(lines: Sequence[str], at: int) -> tuple[str, bool]:
-    """(its words in small letters or "", whether it is underlined)."""
+    """Return the lowercase heading on this line, or an empty string, and whether it is underlined."""
     line = lines[at].strip().lower()
     below = lines[at + 1].strip() if at + 1 < len(lines) else ""
     if line and len(below) >= 3 and not below.strip("-="):
@@ -98,7 +98,7 @@ def _indent(line: str) -> int:
 
 
 def _blocks(lines: Sequence[str]) -> Iterator[tuple[str, list[str]]]:
-    """Each line with those that stand further right below it. A field of Sphinx begins a block wherever it stands."""
+    """Yield each line with the more deeply indented lines below it. A Sphinx field always starts a block."""
     head: str | None = None
     rest: list[str] = []
     for line in filter(str.strip, lines):

@@ -1,4 +1,4 @@
-"""Texts that are treated with care. To a function and to a type checker both are a `str`."""
+"""The `Secret` and `Code` field types. At run time and for type checkers, both are `str`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ class Flag(NamedTuple):
 
 
 Secret = Annotated[str, Flag("x-secret")]
-"""A field of a connection that lies in the vault, and is taken out of results, errors and logs."""
+"""A connection field that is stored in the vault, and redacted from results, errors and logs."""
 
 Code = Annotated[str, Flag("x-code")]
-"""A field that the other side runs, such as SQL or a shell command. It takes no templates."""
+"""A field that the external system executes, such as SQL or a shell command. Templates are not allowed."""

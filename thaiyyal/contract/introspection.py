@@ -1,4 +1,4 @@
-"""What steps, connections and triggers say of themselves, as JSON: for validation, forms and a package's page."""
+"""Describes steps, connections and triggers as JSON, for validation, forms and a package's page."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _STRING_CHOICES: Final = re.compile(
 
 
 def describe_all() -> Json:
-    """`steps`, `connections` and `triggers` of the imported modules, as a package. Raises StepTypeError."""
+    """Describe the registered `steps`, `connections` and `triggers` as one package. Raises `StepTypeError`."""
     found = {
         "steps": {name: describe_step(each) for name, each in step_types.registered().items()},
         "connections": {name: describe_connection(each) for name, each in connections.registered().items()},
@@ -44,7 +44,7 @@ def describe_all() -> Json:
 
 
 def describe_step(declared: UserStepType) -> Json:
-    """Never raises: of what cannot be read there are plain fields."""
+    """Describe a step type. This never raises, and falls back to untyped fields if introspection fails."""
     named = [name for name in (declared.input_field, *declared.fields_named) if name]
     try:
         docstring, fields = _describe_parameters(declared.function, named)
@@ -70,7 +70,7 @@ def describe_step(declared: UserStepType) -> Json:
 
 
 def describe_trigger(declared: triggers.Trigger) -> Json:
-    """Its fields are its parameters, but for those that the node fills."""
+    """Describe a trigger. Its fields are its parameters, except for those that the node fills."""
     parameters = inspect.signature(declared.function).parameters
     docstring, fields = _describe_parameters(declared.function, parameters.keys() - set(triggers.GIVEN))
     return {
@@ -83,7 +83,7 @@ def describe_trigger(declared: triggers.Trigger) -> Json:
 
 
 def describe_connection(kind: type[Connection]) -> Json:
-    """Raises StepTypeError where a secret might be taken for an ordinary field."""
+    """Describe a connection type. Raises `StepTypeError` if a secret could be mistaken for a plain field."""
     texts: dict[str, str] = {}
     for base in reversed(kind.__mro__):
         texts |= read_docstring(inspect.cleandoc(base.__doc__ or "")).texts
@@ -108,7 +108,7 @@ def describe_connection(kind: type[Connection]) -> Json:
 
 
 def check_for_package(name: str, described: Json) -> None:
-    """Of a step or trigger. Raises StepTypeError for a parameter that would not get what its type promises."""
+    """Raise `StepTypeError` if a step or trigger parameter would not get the handling that its type implies."""
     for field, schema in described["schema"]["properties"].items():
         if schema.get("x-input") and ("x-connection" in schema or has_flag(schema, "x-code")):
             raise StepTypeError(
@@ -127,14 +127,17 @@ def check_for_package(name: str, described: Json) -> None:
 
 
 def connection_fields(kind: type[Connection]) -> Iterator[tuple[str, Any, type]]:
-    """(name, annotation, the class that has written it) of each field."""
+    """Yield the name, annotation and declaring class of each field of a connection type."""
     for name in kind.field_names:
         owner = next(base for base in kind.__mro__ if name in inspect.get_annotations(base))
         yield name, inspect.get_annotations(owner)[name], owner
 
 
 def annotation_namespace(owner: Any) -> Mapping[str, Any]:
-    """What the annotations of a function or class may name; connections also where only type checkers import them."""
+    """Return the namespace for evaluating the annotations of a function or class.
+
+    It includes the connection types, even if the module imports them only for type checking.
+    """
     unwrapped = _unwrap(owner)
     module = sys.modules.get(getattr(unwrapped, "__module__", ""), builtins)
     known = {each.__name__: each for each in connections.registered().values()}
@@ -160,7 +163,7 @@ def _describe_parameters(called: Any, named: Collection[str]) -> tuple[Docstring
 
 
 def _unwrap(function: Any) -> Any:
-    """The function whose source has the parameters: behind decorators, partials and callable objects."""
+    """Return the underlying function of a decorated function, a partial or a callable object."""
     function = inspect.unwrap(function)
     if isinstance(function, functools.partial):
         return _unwrap(function.func)
@@ -176,7 +179,7 @@ def _field_schema(
         schema = AnnotationReader(names).schema(parameter.annotation)
     elif name in docstring.types:
         schema = _schema_from_docstring_type(docstring.types[name])
-    else:  # a default of 1 does not say that 1.5 is wrong
+    else:  # a default of 1 does not rule out 1.5
         kind = "number" if type(default) is int else _TYPES_BY_WORD.get(type(default).__name__)
         schema = {"type": kind} if kind else {}
     description = {"description": docstring.texts[name]} if docstring.texts.get(name) else {}
@@ -184,7 +187,7 @@ def _field_schema(
 
 
 def _schema_from_docstring_type(kind: str) -> Json:
-    """Of a type as docstrings write it: `int, optional`, or `{'left', 'right'}`."""
+    """Return the schema for a type in a docstring, such as `int, optional` or `{'left', 'right'}`."""
     if match := _STRING_CHOICES.match(kind):
         return {
             "type": "string",

@@ -1,6 +1,6 @@
-"""How the code of a package is called, in a host and in its tests alike.
+"""Calls the functions of a step package. Package hosts and the test helpers share this code.
 
-A parameter gets what its annotation says: an enum, a dataclass, a date and the like are made of the plain value.
+Plain values are converted to the annotated type of each parameter, such as an enum, a dataclass or a date.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from thaiyyal.step_types import StepContext, StepFailed, UserStepType
 Converter = Callable[[Any], Any]
 
 partitions_max: Final = 1024
-"""Of one trigger."""
+"""The most partitions that one trigger may have."""
 partition_chars_max: Final = 256
 
 
@@ -38,7 +38,7 @@ def call_step(
     connection: Connection | None,
     ctx: StepContext | None,
 ) -> Any:
-    """See `UserStepType.call`."""
+    """Convert a step's arguments to their annotated types, and call it through `UserStepType.call`."""
     if converters := _converters_of(declared.function):
         data = _convert_fields(converters, data)
         first = declared.input_field
@@ -55,7 +55,10 @@ def call_step(
 def call_trigger(
     function: Callable[..., Any], fields: Mapping[str, Any], **given: Any
 ) -> AsyncGenerator[Any, None]:
-    """`given`: `connection`, and the parameters that are no fields; it gets those that it names."""
+    """Call a trigger with its fields, and with those values in `given` that it has parameters for.
+
+    `given` holds `connection` and the other parameters that are not fields.
+    """
     accepted = inspect.signature(function).parameters
     named = _convert_fields(_converters_of(function), fields) | {
         name: each for name, each in given.items() if name in accepted
@@ -66,7 +69,7 @@ def call_trigger(
 async def list_partitions(
     declared: Trigger, fields: Mapping[str, Any], connection: Connection | None
 ) -> list[str]:
-    """`[""]` of a trigger that has none."""
+    """Return the partition names of a trigger, or `[""]` if it is not partitioned."""
     if declared.partitions is None:
         return [""]
     parameters = inspect.signature(declared.function).parameters
@@ -83,7 +86,7 @@ async def list_partitions(
 
 
 def validate_yielded(yielded: object, *, has_positions: bool) -> Event | Progress:
-    """Raises StepFailed for what a trigger must not yield."""
+    """Return the item that a trigger yielded, or raise `StepFailed` if it is invalid."""
     if not isinstance(yielded, Event | Progress):
         raise _trigger_error(f"the trigger has yielded a {type(yielded).__name__}: yield Event(…)")
     if yielded.position is None and has_positions and isinstance(yielded, Event):
@@ -97,7 +100,7 @@ def validate_yielded(yielded: object, *, has_positions: bool) -> Event | Progres
 
 
 def make_connection(kind: type[Connection], fields: Mapping[str, Any]) -> Connection:
-    """Raises StepFailed."""
+    """Create a connection from its field values, or raise `StepFailed`."""
     converters = {
         name: convert
         for name, hint, owner in connection_fields(kind)
@@ -132,7 +135,7 @@ def _converters_of(function: Callable[..., Any]) -> dict[str, Converter]:
 
 
 def _converter_for(hint: Any, owner: Any, depth: int) -> Converter | None:
-    """None: the plain value is right, or nothing says what else is."""
+    """Return a function that converts a plain value to this type, or None if none is needed or known."""
     try:
         hint = AnnotationReader(annotation_namespace(owner)).evaluated(hint)
     except Exception:

@@ -1,4 +1,4 @@
-"""The rules of `ctx.meter`: the same in a runner, in the host of a package and in a test."""
+"""Validates and sums the amounts of `ctx.meter`. Runners, package hosts and tests share this code."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from thaiyyal.step_types import StepFailed
 
 NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,39}")
 meters_max: Final = 8
-"""Names that one attempt may meter."""
+"""The most meter names that one attempt may use."""
 amount_max: Final = 1e15
-"""Of one name in one attempt: floats count whole things exactly up to here."""
+"""The largest total of one meter in one attempt. Floats represent integers exactly in this range."""
 
 _lock: Final = threading.Lock()  # a step may meter from several threads
 
 
 def add_metered(sums: dict[str, float], name: object, amount: object) -> float:
-    """Add to the sums of an attempt, and return what was added. Raises StepFailed, and then has added nothing."""
+    """Add an amount to an attempt's totals, and return it. Invalid input raises `StepFailed` and adds nothing."""
     if not isinstance(name, str) or not NAME.fullmatch(name):
         given = repr(name[:60]) if isinstance(name, str) else f"a value of type {type(name).__name__}"
         raise _meter_error(
             f"{given} is no name of a meter: write up to 40 small letters, digits and _, such as 'llm_tokens'"
         )
-    name = str.__str__(name)  # of an enum, its value
+    name = str.__str__(name)  # converts a string enum to its value
     if isinstance(amount, bool) or not isinstance(amount, Real | Decimal):
         raise _meter_error(
             f"the amount of {name} must be a number, not a value of type {type(amount).__name__}"

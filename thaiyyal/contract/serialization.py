@@ -1,7 +1,7 @@
-"""Plain data as bytes, on its way to the code of a package and back.
+"""Serializes the plain data that passes to and from the code of a package.
 
-JSON; where it has files or times, then a NUL, a list of these, a NUL and the bytes of the files. Their places are
-marked by a random key, so that no data can pass for one.
+The format is JSON. If the data contains files or datetimes, the JSON is followed by a NUL, a list of them, another NUL,
+and the bytes of the files. Their placeholders in the JSON use a random key, so that user data cannot imitate one.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from thaiyyal.files import File
 
 
 class NotPlain(ValueError):
-    """The text says what cannot be carried, or read."""
+    """Raised if a value cannot be serialized or deserialized. The message gives the reason."""
 
 
 class _NeedsMarks(Exception):
@@ -56,7 +56,7 @@ _decode: Final = json.JSONDecoder().raw_decode
 
 
 def pack(value: Any) -> bytes:
-    """Raises NotPlain."""
+    """Serialize a value, or raise `NotPlain`."""
     try:
         try:
             return _encode(value).encode("utf-8", "surrogatepass")
@@ -88,7 +88,7 @@ def _pack_with_attachments(value: Any) -> bytes:
 
 
 def unpack(packed: bytes) -> Any:
-    """Raises NotPlain."""
+    """Deserialize the output of `pack`, or raise `NotPlain`."""
     try:
         if b"\0" not in packed:
             return _decode(packed.decode("utf-8", "surrogatepass"))[0]

@@ -1,15 +1,16 @@
-"""A trigger: an async generator whose events each start one execution.
+"""Message triggers: async generators that start one execution for each event that they yield.
 
-Its parameters are the fields of a schedule's `when`, but for these:
+The parameters of a trigger are the fields of a schedule's `when`, except for these:
 
-- `connection`: as for a step;
-- `position`: that of the last event that has started something, None at first. The function goes on behind it. A
-  trigger without this parameter reads from a server that delivers again what is not acknowledged;
-- `partition`: one of the names that `partitions=` has given. Each has a position of its own, and may be read on another
-  node;
+- `connection`: the open connection, as for a step.
+- `position`: the position of the last event that started an execution, or None at first. The function must resume after
+  it. A trigger without this parameter relies on its server to redeliver unacknowledged messages.
+- `partition`: one of the names that `partitions=` returned. Each partition has its own position, and may be read on a
+  different node.
 - `ctx`: a `TriggerContext`.
 
-The generator is asked for more only while there is room. When it raises or ends it is called anew after a pause.
+The node advances the generator only while it has capacity. If the generator raises or ends, it is restarted after a
+delay.
 """
 
 from __future__ import annotations
@@ -25,23 +26,23 @@ from thaiyyal.step_types import NAME_PATTERN, StepTypeError
 position_bytes_max: Final = 4096
 
 GIVEN: Final = ("position", "partition", "ctx")
-"""Parameters that are no fields."""
+"""The parameters that the node fills, and that are therefore not fields."""
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
 
 @dataclass(slots=True)
 class Event:
-    """One message. `value` is plain data, as the result of a step.
+    """One message. `value` is plain data, like the result of a step.
 
     Attributes:
-        position: Where to go on behind it; every event of a trigger that takes `position` has one.
-        id: Without positions, what tells it from every other message. None: its `value` does, which must then be the
-            same at each delivery.
-        redelivered: False where the server is sure that it has not delivered it before.
-        ack: Called once its start is durable, in the order of the events. What it returns is awaited if it can be,
-            beside that of others: it ends when the server has the acknowledgement.
-        behind: How many messages wait after it, if that is known.
+        position: The position from which to resume after this event. Required if the trigger takes `position`.
+        id: A unique id, for triggers without positions. If it is None, `value` identifies the message,
+            and must be the same in every delivery.
+        redelivered: False if the server guarantees that this is the first delivery.
+        ack: Called once the execution is durable, in event order. If it returns an awaitable, that runs
+            concurrently with others, and must finish when the server has the acknowledgement.
+        behind: The number of messages that wait after this one, if known.
     """
 
     value: Any
@@ -55,8 +56,10 @@ class Event:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """Starts nothing. It tells how many messages wait, or moves the position: yield one as soon as a beginning such as
-    `latest` has become a position, or what arrives before the next restart is passed over.
+    """A status update that reports the backlog or moves the position, without starting an execution.
+
+    Yield one as soon as a starting point such as `latest` has been resolved to a position. Otherwise, messages that
+    arrive before the next restart can be skipped.
 
     A `warning` is shown in the trigger's status. Use it if the server has lost messages, or can lose them.
     """
@@ -68,14 +71,14 @@ class Progress:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TriggerContext:
-    """What a trigger may know beside its fields.
+    """The information that a trigger gets in addition to its fields.
 
     Attributes:
-        name: The same whenever this trigger is read, and of no other in any cluster: for a client id or a group.
-        begin: Where to begin while `position` is None: `earliest`, `latest`, or a person's text, such as a time.
-        prefetch: How many events may be unacknowledged at once.
-        dry_run: Somebody only looks: nothing is acknowledged, and whoever reads for real must not be disturbed.
-        has_read: The trigger has read from its server before, so a session that it stores there should still exist.
+        name: A stable name that is unique across clusters. Use it as a client id or consumer group.
+        begin: The starting point if `position` is None: `earliest`, `latest`, or user input such as a time.
+        prefetch: The most events that may be unacknowledged at once.
+        dry_run: True for a preview. Nothing is acknowledged, and the real consumer must not be disturbed.
+        has_read: True if the trigger has read from its server before, so its session should still exist there.
     """
 
     name: str = "thaiyyal"
@@ -90,7 +93,7 @@ Partitions = Callable[..., Awaitable[Sequence[str]]]
 
 @dataclass(frozen=True, slots=True)
 class Trigger:
-    """A registered function."""
+    """A registered trigger function."""
 
     name: str
     function: Callable[..., Any]
@@ -101,15 +104,15 @@ _registered: dict[str, Trigger] = {}
 
 
 def registered() -> Mapping[str, Trigger]:
-    """The triggers in imported modules, by name."""
+    """Return the triggers that imported modules have registered, by name."""
     return MappingProxyType(_registered)
 
 
 def trigger(name: str, /, *, partitions: Partitions | None = None) -> Callable[[_F], _F]:
-    """Register the decorated generator, which is returned unchanged. Raises StepTypeError.
+    """Register the decorated async generator as a trigger, and return it unchanged.
 
-    `partitions` is an `async def` function that takes some of its fields, and names the partitions that there are. It
-    is asked again from time to time.
+    `partitions` is an `async def` function that takes any of the trigger's fields and returns the current partition
+    names. It is called periodically. An invalid declaration raises `StepTypeError`.
     """
     if not isinstance(name, str) or not NAME_PATTERN.match(name) or "." not in name:
         raise StepTypeError(f"{name!r} is no name for a trigger: write one such as @trigger('acme.tickets')")

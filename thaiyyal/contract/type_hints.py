@@ -1,4 +1,4 @@
-"""The JSON Schema of what a Python annotation stands for. Whatever cannot be read is any value: `{}`."""
+"""Converts Python annotations to JSON Schema. An unsupported annotation becomes `{}`, which allows anything."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ from thaiyyal.contract.fields import Code, Flag, Secret
 
 Json = dict[str, Any]
 
-depth_max: Final = 6  # of types within types
-parts_max: Final = 500  # types that are read for one parameter
-choices_max: Final = 200  # with more it is a plain field
+depth_max: Final = 6  # nesting depth of types
+parts_max: Final = 500  # types visited for one parameter
+choices_max: Final = 200  # with more choices, the field gets no `enum`
 default_chars_max: Final = 500  # a longer default is not shown
 
 MISSING: Final = inspect.Parameter.empty
@@ -53,21 +53,21 @@ _SECRET: Final = re.compile(r"secret|token|passw|pwd|credential|auth|key$|dsn|:/
 
 
 class _FallbackNamespace(dict[str, Any]):
-    """A name that a module imports only for type checkers is ours or that of `typing`, or stands for any value."""
+    """Resolves names that are imported only for type checking: as a field type, from `typing`, or as `Any`."""
 
     def __missing__(self, name: str) -> Any:
         return _FIELD_TYPES.get(name) or getattr(builtins, name, None) or getattr(typing, name, Any)
 
 
 class AnnotationReader:
-    """Reads one annotation. `names` are those of the module in which it stands, for annotations that are texts."""
+    """Converts one annotation. `names` is the namespace of its module, for evaluating string annotations."""
 
     def __init__(self, names: Mapping[str, Any]) -> None:
         self._names = names
         self._parts = 0
 
     def schema(self, hint: Any, depth: int = 0) -> Json:
-        """Never raises: an annotation is the user's code, and may do anything."""
+        """Return the schema of an annotation. This never raises, although annotations are arbitrary user code."""
         self._parts += 1
         if depth > depth_max or self._parts > parts_max:
             return {}
@@ -77,12 +77,12 @@ class AnnotationReader:
             return {}
 
     def evaluated(self, hint: Any) -> Any:
-        """Of one that is a text. Raises what that raises."""
-        for _ in range(3):  # quotes in a module whose annotations are all texts
+        """Evaluate an annotation if it is a string. Exceptions propagate."""
+        for _ in range(3):  # a quoted annotation is quoted twice under postponed evaluation
             if isinstance(hint, typing.ForwardRef):
                 hint = hint.__forward_arg__
             if isinstance(hint, str):
-                hint = eval(hint, {}, _FallbackNamespace(self._names))  # noqa: S307 - of a module that has run here
+                hint = eval(hint, {}, _FallbackNamespace(self._names))  # noqa: S307 - its module has already run here
         return type(None) if hint is None else hint
 
     def _read(self, hint: Any, depth: int) -> Json:
@@ -127,7 +127,7 @@ class AnnotationReader:
         return found
 
     def _record_schema(self, kind: type, depth: int) -> Json:
-        """Of a dataclass or a TypedDict."""
+        """Return the schema of a dataclass or a `TypedDict`."""
         outer, self._names = self._names, vars(sys.modules.get(kind.__module__, builtins))
         try:
             texts = read_docstring(inspect.cleandoc(kind.__doc__ or "")).texts
@@ -151,7 +151,8 @@ class AnnotationReader:
                     yield member.name, member.type, member.default if has_default else MISSING, is_required
             return
         for name, hint in kind.__annotations__.items():
-            text = getattr(hint, "__forward_arg__", "")  # of texts `__required_keys__` knows only the total
+            # for string annotations, `__required_keys__` reflects only `total`
+            text = getattr(hint, "__forward_arg__", "")
             is_required = "NotRequired[" not in text and (
                 "Required[" in text or name in kind.__required_keys__
             )
@@ -159,14 +160,18 @@ class AnnotationReader:
 
 
 def has_flag(schema: Any, key: str) -> bool:
-    """Anywhere in it."""
+    """Return whether the flag `key` is set anywhere in the schema."""
     if isinstance(schema, dict):
         return schema.get(key) is True or has_flag(list(schema.values()), key)
     return isinstance(schema, list) and any(has_flag(each, key) for each in schema)
 
 
 def _metadata_schema(metadata: abc.Sequence[Any]) -> Json:
-    """A text describes; objects with `description`, `ge`, `le` … are those of annotated-types, msgspec and pydantic."""
+    """Return the schema keywords for `Annotated` metadata.
+
+    A string is a description. Objects with `description`, `ge`, `le` and similar attributes come from annotated-types,
+    msgspec and pydantic.
+    """
     found: Json = {}
     for part in metadata:
         if isinstance(part, Flag):
@@ -186,7 +191,7 @@ def _is_number(value: Any) -> bool:
 
 
 def _scalar_type(value: Any) -> str | None:
-    """Of a value that JSON has, and that has no parts."""
+    """Return the JSON type of a scalar, or None if the value is not a JSON scalar."""
     if _is_number(value):
         return "integer" if type(value) is int else "number"
     if type(value) is str:
@@ -204,7 +209,7 @@ def _choices(given: abc.Sequence[Any]) -> Json:
 
 
 def _union(members: abc.Sequence[Json]) -> Json:
-    """One field for all of them: with what the only one beside null says, else with their types alone."""
+    """Merge the schemas of a union. A sole non-null member keeps its details, and several keep only their types."""
     others = [member for member in members if member.get("type") != "null"]
     if len(others) == 1 and "type" not in others[0]:
         return others[0]
@@ -224,9 +229,9 @@ def _as_list(kind: str | list[str]) -> list[str]:
 
 
 def public_default(name: str, value: Any, owner: Any) -> Json:
-    """`{"default": …}` where it may be shown to all who look at the node, else `{}`.
+    """Return `{"default": …}` if the default is safe to show to every user of the node, or else `{}`.
 
-    A default may come from the environment, as keys do: so texts are shown only if they stand in the source of `owner`.
+    A default may be a key from the environment, so a string is shown only if it is a literal in the source of `owner`.
     """
     if isinstance(value, enum.Enum):
         return {"default": value.value} if _scalar_type(value.value) else {}

@@ -1,5 +1,6 @@
-"""The program inside a host: the process in which the code of one package runs. It needs nothing but Python.
+"""The package host: the process that runs the code of one step package. It needs only the standard library.
 
-`server.py` takes what its node sends (`wire.py`, `line.py`): calls of steps (`steps.py`), readings of triggers
-(`readings.py`), and the connections that both use (`kept.py`). The node's side is `node/worker/hosts/`.
+Start with `server.py`, which handles the frames from the node (`wire.py`, `channel.py`). It runs steps (`steps.py`) and
+triggers (`trigger_readers.py`), which share connections (`shared_connections.py`). `startup.py` applies the limits in
+`limits.py` and loads the package, and `output.py` captures its output. The node's side is in `node/worker/hosts/`.
 """

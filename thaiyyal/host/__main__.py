@@ -1,6 +1,6 @@
-"""`python -I -S …/thaiyyal/host/__main__.py INBOX OUTBOX SETUP`.
+"""The entry point of a package host: `python -I -S …/thaiyyal/host/__main__.py INBOX OUTBOX SETUP`.
 
-Run by its path, so that of all that is installed beside the node only `thaiyyal` can be imported.
+It is run by path, so that `thaiyyal` is the only package that it can import from the node's environment.
 """
 
 import importlib.util

@@ -1,4 +1,7 @@
-"""A host's way to its node. Any thread may send; what one turn of the loop has to say goes in one system call."""
+"""The outgoing channel from a package host to its node.
+
+Any thread may send. The frames of one event loop iteration are written with a single system call.
+"""
 
 from __future__ import annotations
 
@@ -23,17 +26,17 @@ _THAIYYAL_DIRECTORY: Final = os.path.dirname(os.path.dirname(__file__)) + os.sep
 
 
 class NodeChannel:
-    """Made on the thread of the event loop."""
+    """Writes frames to the node. Create it on the event loop's thread."""
 
     def __init__(self, outbox: socket.socket, loop: asyncio.AbstractEventLoop) -> None:
         self.loop: Final = loop
         self.thread: Final = threading.get_ident()
         self._socket = outbox
         self._lock = threading.RLock()
-        self._buffer = bytearray()  # of the loop's thread
+        self._buffer = bytearray()  # used only by the loop's thread
 
     def send(self, kind: int, number: int, body: bytes = b"") -> None:
-        """On the loop, at the end of this turn."""
+        """Buffer a frame until the end of this loop iteration. Call this only on the loop's thread."""
         buffer = self._buffer
         if not buffer:
             self.loop.call_soon(self.flush)
@@ -43,7 +46,7 @@ class NodeChannel:
             self.flush()
 
     def send_now(self, kind: int, number: int, body: bytes) -> None:
-        """From any thread, and before what is held."""
+        """Write a frame immediately, ahead of any buffered ones. Any thread may call this."""
         self._write(HEAD.pack(len(body), kind, number) + body)
 
     def flush(self) -> None:
@@ -59,7 +62,7 @@ class NodeChannel:
 
 
 class PendingNodeRequests:
-    """Those of one asker that are under way."""
+    """Tracks the requests of one step or connection that the node has not yet responded to."""
 
     def __init__(self) -> None:
         self._numbers = itertools.count(1)
@@ -68,7 +71,7 @@ class PendingNodeRequests:
     def new(self) -> tuple[int, Future[Any]]:
         number = next(self._numbers)
         response = self._pending[number] = Future[Any]()
-        response.set_running_or_notify_cancel()  # whoever waits may give up
+        response.set_running_or_notify_cancel()  # a waiter that gives up must not cancel the future
         return number, response
 
     def resolve(self, body: bytes) -> None:
@@ -90,7 +93,7 @@ class PendingNodeRequests:
 
 
 def pack_body(value: Any) -> bytes:
-    """Raises StepFailed for what cannot be sent."""
+    """Serialize a frame body, or raise `StepFailed` if the value is unsupported or too large."""
     try:
         body = pack(value)
     except NotPlain as error:
@@ -103,7 +106,7 @@ def pack_body(value: Any) -> bytes:
 
 
 def pack_failure(error: BaseException) -> bytes:
-    """Packed, in the words that a step of `--load` would fail with."""
+    """Serialize an exception with the same message and code that a `--load` step would report."""
     kind = type(error).__name__
     if isinstance(error, StepFailed):
         found = Failure(
@@ -119,7 +122,7 @@ def pack_failure(error: BaseException) -> bytes:
 
 
 def format_package_traceback(error: BaseException) -> str:
-    """From the package's own frames on."""
+    """Format a traceback, starting at the first frame that belongs to the package."""
     trace = error.__traceback__
     while trace is not None and trace.tb_frame.f_code.co_filename.startswith(_THAIYYAL_DIRECTORY):
         trace = trace.tb_next

@@ -1,4 +1,4 @@
-"""What a runner or a host takes from itself before it loads a line of a user's code."""
+"""The restrictions that a runner or package host applies to itself before it loads any user code."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 RESOLVER: Final = ("127.0.0.1", 53)
-EVERY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - of a network that has nothing but a loopback
+EVERY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - the sandbox has only a loopback interface
 
-_QUEUED_MAX: Final = 1024  # connections to one port that the node has not taken yet
+_QUEUED_MAX: Final = 1024  # the listen backlog of each port
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_DUMPABLE: Final = 4
 _PR_SET_NO_NEW_PRIVS: Final = 38
@@ -28,13 +28,14 @@ def confine(
     user: tuple[int, int, str] | None = None,
     reserves_addresses: bool = False,
 ) -> None:
-    """Set the limits of this process for good; its children inherit them. `user`: uid, gid and home of whom it becomes.
+    """Permanently restrict this process and its children.
 
-    With `reserves_addresses` only those count that it can write to and does not share.
+    `user` is the uid, gid and home directory to switch to. With `reserves_addresses`, the memory limit counts only
+    private writable mappings instead of the whole address space.
 
-    Raises OSError when the system refuses one. If the parent is already gone, it ends without a word.
+    Raises `OSError` if the system rejects a limit. If the parent has already exited, the process kills itself silently.
     """
-    if user is not None:  # first: the signal at the parent's death is forgotten with the old user
+    if user is not None:  # comes first, because changing the user clears the parent-death signal
         uid, gid, home = user
         os.setgroups([])
         os.setresgid(gid, gid, gid)
@@ -42,7 +43,7 @@ def confine(
         os.environ["HOME"] = home
     _prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
     _prctl(_PR_SET_NO_NEW_PRIVS, 1)
-    if os.getppid() != parent_pid:  # it died before the signal was armed
+    if os.getppid() != parent_pid:  # the parent died before the signal was armed
         os.kill(os.getpid(), signal.SIGKILL)
     for kind, wanted in (
         (resource.RLIMIT_DATA if reserves_addresses else resource.RLIMIT_AS, address_space_bytes_max),
@@ -53,21 +54,23 @@ def confine(
 
 
 def keep_memory_private() -> None:
-    """Nobody but root reads the memory or the first environment of this process, its own user included, and it leaves
-    no core. Raises OSError."""
+    """Let only root read this process's memory and initial environment, and disable core dumps.
+
+    Raises `OSError`.
+    """
     _prctl(_PR_SET_DUMPABLE, 0)
 
 
 def close_all_but(descriptors: Collection[int]) -> None:
-    """Whatever else came through the wall: the descriptor of a folder would lead to all that is above it."""
+    """Close all other descriptors except stdio. An inherited directory would be a way out of the sandbox."""
     for descriptor in map(int, os.listdir("/proc/self/fd")):
         if descriptor > 2 and descriptor not in descriptors:
-            with contextlib.suppress(OSError):  # that of the listing
+            with contextlib.suppress(OSError):  # the descriptor of the listing is already closed
                 os.close(descriptor)
 
 
 def hand_out_sockets(handoff_fd: int, ports: Sequence[int]) -> None:
-    """Bind them, give them to the node, and keep none. Raises OSError."""
+    """Bind the sandbox's DNS and TCP sockets, pass them to the node, and close them here. Raises `OSError`."""
     with contextlib.ExitStack() as stack:
         out = stack.enter_context(socket.socket(fileno=handoff_fd))
         bound = [stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))]

@@ -1,4 +1,4 @@
-"""What a package prints or logs becomes lines of the step that runs; without one it goes to the descriptors."""
+"""Redirects a package's output and logging to the running step's log, or else to the real streams."""
 
 from __future__ import annotations
 
@@ -49,6 +49,6 @@ class _Handler(logging.Handler):
 
 
 def capture() -> None:
-    """Before the package is loaded."""
+    """Start capturing stdout, stderr and logging. Call this before the package is loaded."""
     sys.stdout, sys.stderr = _Stream("stdout", sys.stdout), _Stream("stderr", sys.stderr)
     logging.basicConfig(level=logging.INFO, handlers=[_Handler()], format="%(message)s")

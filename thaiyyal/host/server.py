@@ -1,4 +1,4 @@
-"""What a host does with the frames of its node. Every CALL and DO gets exactly one RESULT, FAILED or LATE."""
+"""Handles the frames from the node. Every `CALL` and `DO` gets exactly one `RESULT`, `FAILED` or `LATE`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _READ_BYTES: Final = 64 * 1024
 
 
 class HostServer:
-    """Of one package, which is loaded. `about`: what its wheel says of it."""
+    """Serves one loaded package. `metadata` comes from the package's wheel."""
 
     def __init__(self, inbox: socket.socket, channel: NodeChannel, metadata: dict[str, str]) -> None:
         self._inbox = inbox
@@ -36,13 +36,13 @@ class HostServer:
         self._connections: dict[int, SharedConnection] = {}
 
     def read(self) -> None:
-        """The inbox has something."""
+        """Read and handle the available frames. The event loop calls this when the inbox is readable."""
         try:
             received = self._inbox.recv(_READ_BYTES)
             self._buffer += received
             for frame in wire.take_frames(self._buffer):
                 self._handle_frame(*frame)
-        except (OSError, MemoryError):  # what it has missed would never be answered
+        except (OSError, MemoryError):  # exit, because the lost frames would never get a response
             received = b""
         if not received:
             os._exit(1)
@@ -58,7 +58,8 @@ class HostServer:
             case wire.CANCEL if number in self._tasks:
                 if number in self._calls:
                     self._calls[number].cancel()
-                loop.call_soon(self._tasks[number].cancel)  # once it has begun, and can answer
+                # after the task has started, so that it can respond
+                loop.call_soon(self._tasks[number].cancel)
             case wire.CANCELLING if number in self._calls:
                 self._calls[number].cancelled = True
             case wire.ANSWER if number in self._calls:
@@ -66,7 +67,7 @@ class HostServer:
             case wire.KEEP:
                 self._connections[number] = SharedConnection(self._channel, number, *unpack(body))
             case wire.RELEASE:
-                loop.call_soon(self._release, number)  # behind what has come before it
+                loop.call_soon(self._release, number)  # after the tasks of earlier frames have started
             case wire.REACHED if number in self._connections:
                 self._connections[number].requests.resolve(body)
 
@@ -89,7 +90,7 @@ class HostServer:
                     wire.RESULT,
                     pack_body(await self._dispatch_operation(number, operation, connection, arguments)),
                 )
-        except BaseException as error:  # cancelled or not: it ends here
+        except BaseException as error:  # includes cancellation, which also needs a response
             kind, body = wire.FAILED, pack_failure(error)
         del self._tasks[number]
         self._readers.pop(number, None)
@@ -120,4 +121,4 @@ class HostServer:
                 for shared in self._connections.values():
                     shared.release()
                 await asyncio.gather(*closing_tasks, return_exceptions=True)
-        return None  # also to a "ping"
+        return None  # also the response to a "ping"

@@ -1,4 +1,4 @@
-"""A connection that a host keeps: opened by the first who needs it, shared, and opened anew after it has failed."""
+"""The shared connections of a host. Each is opened on first use, and reopened after a failure."""
 
 from __future__ import annotations
 
@@ -17,21 +17,24 @@ from thaiyyal.host.channel import NodeChannel, PendingNodeRequests, pack_failure
 from thaiyyal.host.wire import OPENED, REACH
 
 open_s_max: Final = 60.0
-"""For `open` of a connection, and for its `close`."""
+"""The time limit for a connection's `open`, and for its `close`."""
 
 closing_tasks: Final[set[asyncio.Task[None]]] = set()
 
 
 @dataclass(slots=True)
 class ConnectionInstance:
-    """One object of the connection's class, from its `open` to its `close`."""
+    """One instance of a connection class, from its `open` to its `close`."""
 
     task: asyncio.Task[Connection]
     users: int = 0
 
 
 class SharedConnection:
-    """It is also the `Guard` of its connection. `hosts`: that this has reached."""
+    """Shares one connection among steps and triggers, and acts as its `EgressGuard`.
+
+    `hosts` holds the hosts that the connection has reached.
+    """
 
     def __init__(self, channel: NodeChannel, number: int, type_name: str, fields: dict[str, Any]) -> None:
         self.requests: Final = PendingNodeRequests()
@@ -43,8 +46,9 @@ class SharedConnection:
         self._current: ConnectionInstance | None = None
 
     def check_out(self) -> ConnectionInstance:
-        """`give_back` must follow."""
-        if self._current is None:  # what it starts in the background is of no step
+        """Return the current instance, and start opening one if needed. The caller must call `check_in` later."""
+        # an empty context, because the connection's background tasks belong to no step
+        if self._current is None:
             self._current = ConnectionInstance(
                 asyncio.create_task(self._open(), context=contextvars.Context())
             )
@@ -53,7 +57,7 @@ class SharedConnection:
         return self._current
 
     def check_in(self, instance: ConnectionInstance, error: BaseException | None) -> None:
-        """`error`: with which its use has ended."""
+        """End one use of an instance. `error` is the exception that ended the use, if any."""
         instance.users -= 1
         if isinstance(error, ConnectionFailed) and instance is self._current:
             self._channel.send(OPENED, self._number, pack_failure(error))
@@ -64,7 +68,7 @@ class SharedConnection:
             task.add_done_callback(closing_tasks.discard)
 
     def release(self) -> None:
-        """It is closed with its last use."""
+        """Close the connection once its last user has finished."""
         if self._current is not None:
             instance, self._current = self.check_out(), None
             self.check_in(instance, None)
@@ -72,7 +76,7 @@ class SharedConnection:
     async def reach(self, host: str, port: int) -> list[str]:
         addresses: list[str] = await self._request_access(str(host), int(port))
         self.hosts.add(host)
-        if not addresses:  # behind a wall, where names have addresses of their own
+        if not addresses:  # in a sandbox, which resolves names to its own addresses
             found = await asyncio.get_running_loop().getaddrinfo(host, port, family=socket.AF_INET)
             return [str(found[0][4][0])]
         return addresses
@@ -104,7 +108,7 @@ class SharedConnection:
 
 @contextlib.asynccontextmanager
 async def use_connection(shared: SharedConnection | None) -> AsyncIterator[Connection | None]:
-    """Raises StepFailed."""
+    """Provide the open connection for the duration of the block. Raises `StepFailed`."""
     if shared is None:
         yield None
         return
@@ -119,7 +123,7 @@ async def use_connection(shared: SharedConnection | None) -> AsyncIterator[Conne
 
 
 async def _close(instance: ConnectionInstance) -> None:
-    instance.task.cancel()  # unless it is open
-    with contextlib.suppress(Exception):  # nobody is left to be told
+    instance.task.cancel()  # has no effect if it is already open
+    with contextlib.suppress(Exception):  # there is no caller left to report to
         async with asyncio.timeout(open_s_max):
             await (await instance.task).close()

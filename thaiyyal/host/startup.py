@@ -1,4 +1,4 @@
-"""The start of a host: it confines itself, loads its package, and says how that went."""
+"""Starts a package host: confines the process, loads the package, and reports the outcome to the node."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from thaiyyal.step_types import StepFailed
 
 ENTRY_POINTS: Final = "thaiyyal.steps"
 HOST_OPTIONS_GROUP: Final = "thaiyyal.host"
-"""Entry points that are never loaded: their names say what the package needs of its host."""
-_THREADS_MAX: Final = 64  # of `asyncio.to_thread`: they wait for servers, however few processors there are
+"""The entry point group whose names declare what a package needs from its host. It is never loaded."""
+_THREADS_MAX: Final = 64  # for `asyncio.to_thread`; the threads wait for I/O, so the CPU count is irrelevant
 
 
 def start(inbox: int, outbox: int, setup_json: str) -> NoReturn:
-    """The arguments of `__main__.py`."""
+    """Run the host with the command-line arguments of `__main__.py`."""
     setup = wire.HostSetup(*json.loads(setup_json))
     if setup.hatch >= 0:
         close_all_but({inbox, outbox, setup.hatch})
@@ -55,7 +55,7 @@ def start(inbox: int, outbox: int, setup_json: str) -> NoReturn:
 
 
 def _confine(setup: wire.HostSetup) -> str:
-    """Where the package is found from here on."""
+    """Confine this process, and return the path through which it can still read the package."""
     folder_fd = -1 if setup.user is None else os.open(setup.folder, os.O_PATH | os.O_DIRECTORY)
     found = metadata.distributions(name=setup.name, path=[setup.folder])
     options = {entry.name for each in found for entry in each.entry_points.select(group=HOST_OPTIONS_GROUP)}

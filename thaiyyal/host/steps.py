@@ -1,4 +1,4 @@
-"""One call of a step in a host. What it logs, reports and asks for goes to its runner."""
+"""Runs one step in a package host, and forwards its logs, reports and requests to its runner."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ if TYPE_CHECKING:
     from thaiyyal.contract.certificates import StepCertificate
 
 plain_steps_max: Final = 16
-"""Plain functions that run at once in a host, each in a thread; further ones wait."""
+"""The most synchronous steps that run concurrently in a host, each in its own thread. Others wait."""
 
-_LOGGED_CHARS_MAX: Final = 256 * 1024  # of an attempt: more than its runner keeps
-_HEARTBEAT_S: Final = 0.05  # those that come faster are merged
-_METERED_AT_ONCE_MAX: Final = 32  # calls of an attempt that its runner hears of one by one
-_METERED_S: Final = 0.05  # further ones are summed for so long
+_LOGGED_CHARS_MAX: Final = 256 * 1024  # per attempt; more than the runner retains
+_HEARTBEAT_S: Final = 0.05  # more frequent heartbeats are merged
+_METERED_AT_ONCE_MAX: Final = 32  # `meter` calls per attempt that are reported immediately
+_METERED_S: Final = 0.05  # later calls are batched for this long
 _STEP_TYPES: Final = registered()
 _PID: Final = os.getpid()
 
@@ -51,7 +51,7 @@ class _NotStarted(Exception):
 
 
 class HostStepCall:
-    """It is the `StepContext` of its function too."""
+    """One call of a step function. It also serves as the function's `StepContext`."""
 
     execution_id: str
     step_id: str
@@ -64,7 +64,7 @@ class HostStepCall:
     data: dict[str, Any]
     cancelled = False
     is_over = False
-    printed: dict[str, str] | None = None  # by stream: a line that has no end yet
+    printed: dict[str, str] | None = None  # the unfinished line of each stream
 
     _logged = 0
     _heartbeat_at = 0.0
@@ -83,7 +83,7 @@ class HostStepCall:
     async def run(
         self, body: bytes, shared: SharedConnection | None, start_by: float, is_classified: bool
     ) -> tuple[int, bytes]:
-        """The frame that ends it."""
+        """Run the step, and return the kind and body of its final frame."""
         if self.cancelled or time.clock_gettime(time.CLOCK_BOOTTIME) >= start_by:
             return LATE, b""
         current_call.set(self)
@@ -104,7 +104,7 @@ class HostStepCall:
             return RESULT, pack_body(await self._in_thread(declared, connection))
         except _NotStarted:
             return LATE, b""
-        except BaseException as error:  # cancelled or not: it ends here
+        except BaseException as error:  # includes cancellation, which also needs a response
             failed = error
             if not isinstance(error, StepFailed | MemoryError | asyncio.CancelledError):
                 self.report_log("stderr", format_package_traceback(error), {})
@@ -121,7 +121,7 @@ class HostStepCall:
         try:
             return await asyncio.wrap_future(work)
         except asyncio.CancelledError:
-            if not work.cancel():  # it has not ended before its thread has
+            if not work.cancel():  # the call is not over until its thread has finished
                 with contextlib.suppress(Exception):
                     await asyncio.wrap_future(work)
             raise
@@ -131,16 +131,16 @@ class HostStepCall:
             raise _NotStarted
         try:
             return call_step(declared, self.inputs, self.data, connection, self)
-        except StopIteration as error:  # which no future can carry
+        except StopIteration as error:  # a future cannot carry this exception
             raise RuntimeError("the function has raised StopIteration") from error
 
     def cancel(self) -> None:
-        """A plain function that waits for an answer cannot look at `cancelled`."""
+        """Interrupt the step and fail its pending requests, because a blocked thread cannot check `cancelled`."""
         self.cancelled = self._is_interrupted = True
         self.requests.fail_all(_attempt_over_error())
 
     def _end(self) -> None:
-        if os.getpid() != _PID:  # a child that the step has forked must not go on as the host
+        if os.getpid() != _PID:  # a child that the step forked must not continue as the host
             os._exit(0)
         for stream, rest in self.printed.items() if self.printed else ():
             self.report_log(stream, rest, {})

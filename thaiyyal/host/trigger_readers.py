@@ -1,5 +1,4 @@
-"""One call of a trigger in a host: its events go to the node as far as there is room, and are acknowledged by its
-word."""
+"""Runs a trigger in a host: sends its events with backpressure, and acknowledges them on request."""
 
 from __future__ import annotations
 
@@ -21,13 +20,14 @@ from thaiyyal.host.wire import SAY, message_values_max, unacknowledged_bytes_max
 from thaiyyal.step_types import StepFailed
 
 ENDED: Final = b"null"
-_VALUE_BYTES: Final = unacknowledged_bytes_max // unacknowledged_values_max  # what one counts as, at least
-_SMALL_BYTES: Final = 1024  # a whole prefetch of such events has too few values to count them
+# the minimum size that one value counts as
+_VALUE_BYTES: Final = unacknowledged_bytes_max // unacknowledged_values_max
+_SMALL_BYTES: Final = 1024  # smaller events have too few values to matter, even in a full prefetch
 _CHUNK_BYTES: Final = 1024 * 1024
 
 
 class HostTriggerReader:
-    """Its connection stays open behind the last event, for the acknowledgements."""
+    """One run of a trigger. Its connection stays open after the last event, for the acknowledgements."""
 
     def __init__(self, channel: NodeChannel, number: int, prefetch: int) -> None:
         self._channel = channel
@@ -38,7 +38,7 @@ class HostTriggerReader:
         self._capacity_freed = asyncio.Event()
 
     async def read(self, events: AsyncGenerator[Any, None], *, has_positions: bool) -> None:
-        """Until it is cancelled, or the trigger raises."""
+        """Forward events to the node until the task is cancelled or the trigger raises."""
         async with aclosing(events):
             async for yielded in events:
                 body, values = _encode_event(validate_yielded(yielded, has_positions=has_positions))
@@ -53,7 +53,7 @@ class HostTriggerReader:
         await asyncio.Event().wait()
 
     async def acknowledge(self, count: int) -> None:
-        """The oldest so many."""
+        """Acknowledge the oldest `count` events."""
         taken = [self._unacknowledged.popleft() for _ in range(count)]
         self._bytes -= sum(size for _, size in taken)
         self._capacity_freed.set()
@@ -61,7 +61,9 @@ class HostTriggerReader:
 
 
 def _encode_event(each: Event | Progress) -> tuple[bytes, int]:
-    """The fields of `node.worker.hosts.terms.Read`, and about how many values they are."""
+    """Return the packed fields of `node.worker.hosts.interfaces.TriggerItem`, and their approximate number
+    of values.
+    """
     behind = None if each.behind is None else max(int(each.behind), 0)
     if isinstance(each, Progress):
         return pack_body([False, None, each.position, None, False, behind, str(each.warning)]), 0
@@ -73,12 +75,15 @@ def _encode_event(each: Event | Progress) -> tuple[bytes, int]:
             return body, values
         why = f"it has more than {message_values_max} values (limit: message_values_max); send it in parts"
         return pack_body([True, _as_text(each.value), *metadata, why]), 0
-    except StepFailed as error:  # it must not hold up those behind it
+    except StepFailed as error:  # a bad event must not block later ones
         return pack_body([True, None, *metadata, error.message]), 0
 
 
 def _count_values(body: bytes) -> int:
-    """By the commas and opening brackets outside of texts and files. In pieces, for little memory."""
+    """Estimate the values in a body by counting commas and opening brackets outside strings and files.
+
+    The body is scanned in chunks to limit memory use.
+    """
     text = body.partition(b"\0")[0].replace(b"\\\\", b"").replace(b'\\"', b"")
     count = quotes = 0
     for at in range(0, len(text), _CHUNK_BYTES):
@@ -89,7 +94,7 @@ def _count_values(body: bytes) -> int:
 
 
 def _as_text(value: Any) -> str:
-    """JSON, with files and times as the API writes them. Raises StepFailed."""
+    """Return a value as JSON text, with files and times in the API's format. Raises `StepFailed`."""
     body = pack_body(value)
     if b"\0" not in body:
         return body.decode("utf-8", "surrogatepass")

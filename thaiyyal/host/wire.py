@@ -1,7 +1,7 @@
-"""What passes between a node and a host. Both are started from the same files, so it has no version.
+"""The wire protocol between a node and a package host. It has no version, because both run the same files.
 
-A frame is its length, a kind, a number and a body, which is packed data (contract/plain.py). The number names a call, a
-connection or a question. What belongs to the call of a step is handed on to or from its runner.
+A frame consists of a length, a kind, a number and a body (see `thaiyyal/contract/serialization.py`). The number
+identifies a call, a connection or a request. The node relays the frames of a step's call to and from its runner.
 """
 
 from __future__ import annotations
@@ -11,51 +11,59 @@ from typing import Final, NamedTuple
 
 # ---- to a host
 CALL: Final = 1  # CALL_HEAD, then [step type, inputs, data, StepFacts or None]
-DO: Final = 2  # [what, connection, arguments…]: see server.py
-CANCEL: Final = 3  # a CALL or DO, which is answered all the same
-ANSWER: Final = 4  # of the runner to a step: [question, value, Failure or None]
-KEEP: Final = 5  # a connection: [type, fields]
-RELEASE: Final = 6  # it is used no more
-REACHED: Final = 7  # [question, value, Failure or None]
+DO: Final = 2  # [operation, connection, arguments…]; see server.py
+CANCEL: Final = 3  # cancels a CALL or DO, which still gets a response
+ANSWER: Final = 4  # the runner's response to a step: [request number, value, Failure or None]
+KEEP: Final = 5  # registers a connection: [type, fields]
+RELEASE: Final = 6  # the connection is no longer needed
+REACHED: Final = 7  # the response to REACH: [request number, value, Failure or None]
 CANCELLING: Final = 8  # The execution of a CALL is cancelled. The step may finish, but must not start.
 
 # ---- from a host
-RESULT: Final = 11  # of a CALL or DO; of number 0: the package is loaded
-FAILED: Final = 12  # … a Failure
+RESULT: Final = 11  # a CALL or DO succeeded; with number 0, the package has loaded
+FAILED: Final = 12  # a CALL, a DO or loading failed: a Failure
 LATE: Final = 13  # The CALL did not start, because it was too late or its execution was cancelled.
-SAY: Final = 14  # [what, arguments…] of a step; an event of a reading, or None at its end
-REACH: Final = 15  # of a connection: [question, host, port], or [question, path, None]
-OPENED: Final = 16  # of a connection: a Failure, or None
+SAY: Final = 14  # [kind, arguments…] from a step; or an event from a trigger, and None at its end
+# a connection requests access: [request number, host, port] or [request number, path, None]
+REACH: Final = 15
+OPENED: Final = 16  # a connection opened (None) or failed (a Failure)
 
 HEAD: Final = struct.Struct("<IBQ")
 CALL_HEAD: Final = struct.Struct("<Qd?")
-"""Its connection (0: none); the time (CLOCK_BOOTTIME) from which on it must not start; has it marked values?"""
+"""The header of a `CALL`.
+
+It holds the connection number (0 for none), the deadline for starting (`CLOCK_BOOTTIME`), and whether the step has
+classified values.
+"""
 
 body_bytes_max: Final = 63 * 1024 * 1024
-"""Of what a package's step is given, of its result, and of a trigger's event."""
+"""The size limit for the input and the result of a package step, and for a trigger event."""
 unacknowledged_bytes_max: Final = 32 * 1024 * 1024
-"""A trigger is asked for no more while its events that are not acknowledged have so many."""
+"""The size of unacknowledged events at which the host stops reading from a trigger."""
 message_values_max: Final = 600_000
-"""A trigger's message of more is refused, and kept as JSON text: a node stands still while it takes values in."""
+"""The most values in a trigger message, which block the node while it decodes them.
+
+A larger message is rejected, and stored as JSON text.
+"""
 unacknowledged_values_max: Final = 2_000_000
-"""A trigger is asked for no more while its events that are not acknowledged have so many, whatever their bytes."""
+"""The number of values in unacknowledged events at which the host stops reading, whatever their size."""
 
 
 class HostSetup(NamedTuple):
-    """What a host is started with, as JSON."""
+    """The startup configuration of a host, which is passed as JSON."""
 
-    name: str  # of the package
+    name: str  # the package name
     folder: str
     parent_pid: int
     address_space_bytes_max: int
     open_files_max: int
-    user: tuple[int, int, str] | None  # whom it becomes: uid, gid, home
-    hatch: int  # behind a wall: the descriptor by which it hands out its sockets; else -1
+    user: tuple[int, int, str] | None  # the uid, gid and home directory to switch to
+    hatch: int  # the descriptor for passing sockets out of the sandbox, or -1 without a sandbox
     ports: tuple[int, ...]
 
 
 class Failure(NamedTuple):
-    """An exception on its way."""
+    """The serialized form of an exception."""
 
     message: str
     code: str
@@ -78,7 +86,10 @@ class StepFacts(NamedTuple):
 
 
 def take_frames(buffer: bytearray) -> list[tuple[int, int, bytes]]:
-    """Takes those out of it that are complete: (kind, number, body). Raises ValueError for one that is too long."""
+    """Remove the complete frames from the buffer, and return them as `(kind, number, body)`.
+
+    An oversized frame raises `ValueError`.
+    """
     found = []
     start, end, size = 0, len(buffer), HEAD.size
     while end - start >= size:

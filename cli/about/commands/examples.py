@@ -1,4 +1,4 @@
-"""Workflows to run and to change: lists them; `write NAME` puts one into ./examples."""
+"""List the example workflows, or copy them to ./examples."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from node.interpreter import single_file
 SECTION = "Run workflows"
 ORDER = 20
 
-# In a wheel they lie in `cli/` (pyproject.toml), in a checkout beside it.
+# The examples are inside `cli/` in a wheel (see pyproject.toml), and next to it in a checkout.
 _EXAMPLE_FOLDERS: Final = (Path(__file__).parents[2] / "examples", Path(__file__).parents[3] / "examples")
 _SERVICES: Final = ("services.py", "clients.json")
 _NO_WORKFLOWS: Final = frozenset(("clients",))
@@ -31,8 +31,8 @@ class ExampleWorkflow:
     name: str
     about: str
     files: tuple[str, ...]
-    sub_workflows: tuple[str, ...]  # other examples that it starts by their ids
-    modules: tuple[str, ...]  # with its steps in Python
+    sub_workflows: tuple[str, ...]  # The ids of other examples that it starts.
+    modules: tuple[str, ...]  # The modules that define its Python steps.
 
     @property
     def calls_services(self) -> bool:
@@ -57,7 +57,10 @@ def command(context: click.Context, as_json: bool) -> None:
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @click.option("--force", is_flag=True, help="Replace files that you have changed.")
 def write_command(names: tuple[str, ...], force: bool) -> None:
-    """Write examples into ./examples, with their inputs and whatever else they need; `all` writes all."""
+    """Copy examples to ./examples, with their inputs and other files.
+
+    Use the name `all` to copy every example.
+    """
     known = {example.name: example for example in _examples()}
     unknown = [name for name in names if name not in known and name != "all"]
     if unknown:
@@ -82,7 +85,7 @@ def write_command(names: tuple[str, ...], force: bool) -> None:
 
 
 def _next_steps(chosen: list[ExampleWorkflow]) -> Iterator[str]:
-    """What to type, in order."""
+    """Yield the commands that run the chosen examples, in order."""
     modules = sorted({module for example in chosen for module in example.modules})
     options = [f"--load examples.{module}" for module in modules]
     if any(example.calls_services for example in chosen):

@@ -1,4 +1,7 @@
-"""Print what a running node is made of, as CycloneDX, with the hashes of its step modules."""
+"""Print a running node's software bill of materials (CycloneDX).
+
+It includes the hashes of the node's step modules.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Show the version, its commit, Python, and the protocols that this version speaks."""
+"""Show the version, commit, Python and supported protocol versions."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def command(as_json: bool) -> None:
 
 
 def version_line() -> str:
-    """`thaiyyal-node 0.1.0 (b760e04ab6a1, 2026-12-17)`."""
+    """Return a line such as `thaiyyal-node 0.1.0 (b760e04ab6a1, 2026-12-17)`."""
     found = build()
     commit = found.get("commit", "")
     dirty = "-dirty" if commit.endswith("-dirty") else ""

@@ -1,4 +1,4 @@
-"""Who may do what: API tokens, rules, roles for a time, reviews, quotas of tenants."""
+"""Manage API tokens, policies, temporary roles, reviews and quotas."""
 
 from __future__ import annotations
 
@@ -80,11 +80,11 @@ def create_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Make a token for a person or a program, and print it once.
+    """Create an API token and print it once.
 
     \b
-    Its holder sets THAIYYAL_API_TOKEN for commands and programs, or sends it
-    with each request:
+    Set it as THAIYYAL_API_TOKEN for commands and programs, or send it with
+    each request:
       curl -H "Authorization: Bearer $THAIYYAL_API_TOKEN" …
     """
     if everywhere and tenant is not None:
@@ -117,7 +117,10 @@ def _print_new(token: ApiToken, *, quiet: bool, as_json: bool) -> None:
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """List the API tokens, with their last use; their text is shown only when they are made."""
+    """List API tokens and when each was last used.
+
+    A token's secret is shown only when it is created.
+    """
     tokens = call_node(addresses, lambda client: client.access.tokens())
     if as_json:
         print_json(
@@ -187,7 +190,7 @@ def confirm_command(ids: tuple[str, ...], confirm_all: bool, addresses: list[str
 @change_request_options
 @node_option
 def revoke_command(token_id: str, addresses: list[str]) -> None:
-    """Take back a token, or a role that was given for a time (g-…)."""
+    """Revoke an API token or a temporary grant (g-…)."""
     if token_id.startswith("g-"):
         call_node(addresses, lambda client: client.access.revoke_grant(token_id))
         note(f"{token_id} is over")
@@ -200,7 +203,7 @@ def revoke_command(token_id: str, addresses: list[str]) -> None:
 @node_option
 @json_option
 def whoami_command(addresses: list[str], as_json: bool) -> None:
-    """Show who you are to the node, and what you may do."""
+    """Show your identity, role and permissions."""
     who = call_node(addresses, lambda client: client.access.whoami())
     if as_json:
         print_json(dict(who))
@@ -217,15 +220,15 @@ def whoami_command(addresses: list[str], as_json: bool) -> None:
 @command.command("header")
 @node_option
 def header_command(addresses: list[str]) -> None:
-    """Print the header that lets you in, for other programs.
+    """Print your authorization header, for use in other programs.
 
     \b
-    Through a pipe, so that no other user sees it in the list of processes:
+    Pass it through a pipe, so that other users cannot see it in the process list:
       thaiyyal-node access header | curl -H @- http://127.0.0.1:7410/v1/status
     """
     way = EndpointResolver(None, None, None).to(addresses[0])
     if way.login is not None and way.login.is_ending:
-        call_node(addresses[:1], lambda client: client.access.whoami())  # which renews it
+        call_node(addresses[:1], lambda client: client.access.whoami())  # Any request renews the login.
         way = EndpointResolver(None, None, None).to(addresses[0])
     headers = way.headers
     if "Authorization" not in headers:
@@ -248,9 +251,10 @@ def header_command(addresses: list[str]) -> None:
 @click.option("--quiet", "-q", is_flag=True, help="Print the token alone, for scripts.")
 @json_option
 def recover_command(data_dir: Path, quiet: bool, as_json: bool) -> None:
-    """Make an admin token by the right of whoever can read the data directory: for when all others are lost.
+    """Create an admin token when all others are lost.
 
-    For an hour no rule binds it, so that rules can be mended that leave nobody in.
+    This requires read access to the data directory of a running node. The token is exempt from policies for one hour,
+    so you can fix rules that lock everyone out.
     """
     access = read_local_access(data_dir / "local-access.json")
     if access is None:

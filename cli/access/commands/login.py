@@ -1,6 +1,6 @@
-"""Log in to a cluster at your company's issuer (OpenID Connect), in a browser on any machine.
+"""Log in with SSO (OpenID Connect), using a browser on any machine.
 
-From then on all commands and programs of yours find the login, and renew it, unless THAIYYAL_API_TOKEN is set.
+Your commands and programs then use this login and renew it automatically, unless THAIYYAL_API_TOKEN is set.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Forget the login that `login` has made, and have the issuer take it back."""
+"""Delete your saved SSO login, and revoke it at the issuer."""
 
 from __future__ import annotations
 

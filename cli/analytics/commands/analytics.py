@@ -1,11 +1,11 @@
-"""Ask about ended executions: SQL, where time goes, paths, goals.
+"""Analyze ended executions: SQL queries, timing, paths and SLOs.
 
 \b
   thaiyyal-node analytics compare order  # slower than last week? where?
   thaiyyal-node analytics time order --last 7d
   thaiyyal-node analytics sql 'select count(*) from executions'
 
-Answers go to standard output; how fresh they are, and what they may lack, to standard error.
+Results go to standard output. Notes about stale or missing data go to standard error.
 """
 
 from __future__ import annotations

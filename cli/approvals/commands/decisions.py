@@ -1,7 +1,8 @@
-"""What waits for your decision: calls that others have to agree to, and approvals. `show`, `agree`, `refuse` …
+"""List and answer change requests and approvals.
 
-A rule may ask that others agree to a call (docs/features/access.md). It waits as rq-17, and is done when they have. The
-question of an approval is called EXECUTION/STEP, in a loop EXECUTION/STEP@ITEM.
+A policy can require other people to approve an API call (docs/features/access.md). The call then waits as a change
+request, with an id such as rq-17, and runs once it is approved. An approval step has the id EXECUTION/STEP, or
+EXECUTION/STEP@ITEM in a loop.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ SECTION = "Look at executions"
 ORDER = 90
 
 _DETAILED_REQUESTS_MAX: Final = 20
-"""Calls of a list of which it is said what they change: each is a question of its own."""
+"""The number of listed change requests whose changes are summarized. Each needs a separate API request."""
 _COLOURS: Final = {"+": "green", "-": "red", "@": "cyan", "!": "bold yellow"}
 comment_option = click.option(
     "--comment", default="", metavar="TEXT", help="Whoever sees the decision sees it, too."
@@ -79,7 +80,7 @@ approval_argument = click.argument("id", metavar="ID", callback=_check_approval_
 
 
 def form_options(command: Command) -> Command:
-    """The fields of an answer."""
+    """Add `--field` and `--file`, which fill in an approval's form."""
     fields = click.option(
         "--field",
         "pairs",
@@ -127,7 +128,7 @@ def command(context: click.Context, everything: bool, addresses: list[str], as_j
 
 
 async def _with_details(client: Client, decision: ChangeRequest) -> ChangeRequest:
-    """With what would be changed, unless it is gone by now."""
+    """Fetch a change request with its proposed change, or return it as listed if it no longer exists."""
     try:
         return await client.decisions.get(decision.id)
     except ApiError:
@@ -135,7 +136,7 @@ async def _with_details(client: Client, decision: ChangeRequest) -> ChangeReques
 
 
 def _print_list(calls: Sequence[ChangeRequest], approvals: Sequence[Approval]) -> None:
-    """What whoever asks may decide comes first."""
+    """Print change requests and approvals, starting with those that the caller can decide."""
     rows = [(not each.may_agree, each.id, _call_text(each), each.at, _state(each)) for each in calls]
     rows += [(False, each.question, _approval_text(each), each.at, _awaited(each)) for each in approvals]
     rows.sort(key=lambda row: row[0])
@@ -185,7 +186,7 @@ def _state(decision: ChangeRequest) -> str:
 @node_option
 @json_option
 def show_command(id: str, addresses: list[str], as_json: bool) -> None:
-    """Show a call with its difference to what there is, or the question of an approval."""
+    """Show a change request with its diff, or an approval."""
     if parse_approval_id(id)[1]:
         _show_approval(id, addresses, as_json=as_json)
         return
@@ -197,7 +198,7 @@ def show_command(id: str, addresses: list[str], as_json: bool) -> None:
 
 
 def _show_approval(id: str, addresses: list[str], *, as_json: bool) -> None:
-    """Where its step has asked nothing yet, the execution tells how far it is."""
+    """Print an approval, or the execution's progress if the step has not requested approval yet."""
 
     async def both(client: Client) -> tuple[Execution, ApprovalDetails | None]:
         return await client.get(parse_approval_id(id)[0], steps=True), await find_approval(client, id)
@@ -265,7 +266,10 @@ def agree_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Agree to a call, which is done with the last agreement, or approve a step."""
+    """Approve a change request or an approval step.
+
+    A change request runs as soon as it has all required approvals.
+    """
     if parse_approval_id(id)[1]:
         _answer(id, "approved", ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
         return
@@ -290,7 +294,7 @@ def refuse_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Refuse a call, which is not done then, or reject a step."""
+    """Reject a change request or an approval step."""
     if parse_approval_id(id)[1]:
         _answer(id, "rejected", ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
     else:
@@ -322,7 +326,10 @@ def answer_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Answer the question of an approval: with one of its choices, or approved or rejected, and its form."""
+    """Answer an approval step and fill in its form.
+
+    CHOICE is one of the step's choices, or else `approved` or `rejected`.
+    """
     _answer(id, choice, ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
 
 
@@ -334,7 +341,10 @@ def answer_command(
 @node_option
 @json_option
 def hand_on_command(id: str, to: str, comment: str, addresses: list[str], as_json: bool) -> None:
-    """Let somebody else answer a question: a login such as ann, or a group such as group:finance."""
+    """Delegate an approval to another user or group.
+
+    WHOM is a login such as ann, or a group such as group:finance.
+    """
     question = call_node(addresses, lambda client: client.decisions.hand_on(id, to, text=comment))
     report_result(f"{id}: handed on to {to}", question.raw, as_json=as_json)
 
@@ -346,7 +356,10 @@ def hand_on_command(id: str, to: str, comment: str, addresses: list[str], as_jso
 @node_option
 @json_option
 def ask_back_command(id: str, text: str, addresses: list[str], as_json: bool) -> None:
-    """Ask whoever has started the execution; `show` has their reply."""
+    """Send a question to the person who started the execution.
+
+    Their reply appears in `show`.
+    """
     question = call_node(addresses, lambda client: client.decisions.ask_back(id, text))
     report_result(f"{id}: asked back, and waits on", question.raw, as_json=as_json)
 
@@ -358,7 +371,7 @@ def ask_back_command(id: str, text: str, addresses: list[str], as_json: bool) ->
 @node_option
 @json_option
 def reply_command(id: str, text: str, addresses: list[str], as_json: bool) -> None:
-    """Reply to what you were asked back."""
+    """Reply to an approver's question."""
     question = call_node(addresses, lambda client: client.decisions.reply(id, text))
     report_result(f"{id}: replied", question.raw, as_json=as_json)
 
@@ -369,7 +382,7 @@ def reply_command(id: str, text: str, addresses: list[str], as_json: bool) -> No
 @node_option
 @json_option
 def withdraw_command(id: str, comment: str, addresses: list[str], as_json: bool) -> None:
-    """Take back a call of your own."""
+    """Withdraw your own change request."""
     _print_outcome(
         call_node(addresses, lambda client: client.decisions.withdraw(id, comment=comment)), as_json=as_json
     )
@@ -381,7 +394,10 @@ def withdraw_command(id: str, comment: str, addresses: list[str], as_json: bool)
 @node_option
 @json_option
 def urgent_command(id: str, reason: str, addresses: list[str], as_json: bool) -> None:
-    """Do a call of your own before the others have agreed, where its rule permits that. They have to within a day."""
+    """Run your own change request before it is approved.
+
+    The policy must allow this, and approval is still required within a day.
+    """
     decision = call_node(addresses, lambda client: client.decisions.urgent(id, reason=reason))
     _print_outcome(decision, as_json=as_json)
     _check_done(decision)
@@ -393,9 +409,10 @@ def urgent_command(id: str, reason: str, addresses: list[str], as_json: bool) ->
 @node_option
 @json_option
 def wait_command(id: str, timeout_s: float | None, addresses: list[str], as_json: bool) -> None:
-    """Wait until a call is done, or will not be: then the exit status is 1.
+    """Wait until a change request has been carried out.
 
-    One that the cluster has not kept, such as a secret, is waited for until it may be sent again.
+    The exit status is 1 if it ends without being carried out. The cluster does not store some requests, such as those
+    that contain a secret. For these, the command waits until you may send the request again.
     """
     execution_id, signal = parse_approval_id(id)
     if signal:
@@ -418,7 +435,7 @@ def wait_command(id: str, timeout_s: float | None, addresses: list[str], as_json
 
 
 def _print_outcome(decision: ChangeRequest, *, as_json: bool) -> None:
-    """What has become of a call."""
+    """Print the current outcome of a change request."""
     if as_json:
         print_json(dict(decision.raw))
     else:
@@ -439,7 +456,7 @@ def _outcome_text(decision: ChangeRequest) -> str:
 
 
 def _check_done(decision: ChangeRequest) -> None:
-    """Ends the command when the call was not done, and will not be."""
+    """End the command with an error if the change request has ended unsuccessfully."""
     if decision.has_ended and decision.status != "done":
         if decision.was_done:
             text = f"{decision.id} was done as urgent, and refused afterwards: nothing is undone by that"

@@ -1,7 +1,7 @@
-"""Who did what, from where, when, and what became of it: `list`, `prove`, `verify`, `stream`.
+"""Search, export, verify and stream the audit log.
 
-Each call that changes something leaves a record, and each that was denied. Records are chained: whoever changes or
-removes one breaks the chain, and `verify` names the place.
+Every call that changes something or is denied leaves a record of who did what, when, from where, and with what outcome.
+Records are hash-chained. Changing or removing one breaks the chain, and `verify` shows where.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ def list_command(addresses: list[str], as_json: bool, **wanted: Any) -> None:
 async def _search(
     client: Client, *, limit: int, cursor: str | None, **wanted: Any
 ) -> tuple[list[Record], str | None]:
-    """A node answers after a second or two with what it has: this asks on until the page is full."""
+    """Repeat the search until the page is full, because a node returns partial results after a second or two."""
     records: list[Record] = []
     reported_at = time.monotonic()
     while True:
@@ -114,9 +114,10 @@ async def _search(
 def export_command(
     file: Path, execution: str | None, force: bool, addresses: list[str], **wanted: Any
 ) -> None:
-    """Write signed records to FILE, one JSON object a line, oldest first; `-` is standard output.
+    """Export signed records to FILE as JSON lines, oldest first.
 
-    FILE appears only when it is whole. `audit verify` checks it, on any machine.
+    Use `-` for standard output. FILE is created only when the export is complete. You can check it on any machine with
+    `audit verify`.
     """
     from node.features.audit.log.verification.export_verifier import ChainBroken
 

@@ -1,7 +1,7 @@
-"""Reports with evidence for SOC 2, ISO 27001, HIPAA, PCI DSS and the GDPR.
+"""Create evidence reports for SOC 2, ISO 27001, HIPAA, PCI DSS and GDPR.
 
-Each has checks of the audit log and the state, by the controls that they speak to. A check holds, has exceptions, has
-nothing to test, or needs evidence from someone else. An auditor decides whether a control is met.
+A report runs checks on the audit log and the cluster's state, and maps them to the standard's controls. Each check
+passes, has exceptions, has nothing to test, or needs external evidence. An auditor decides whether a control is met.
 """
 
 from __future__ import annotations
@@ -177,7 +177,7 @@ def _scope_text(tenant: str | None) -> str:
 @node_option
 @json_option
 def checks_command(standard: str | None, addresses: list[str], as_json: bool) -> None:
-    """List the checks; with a standard, those that speak to it, and to which of its controls."""
+    """List all checks, or those of one standard with their controls."""
     checks = call_node(addresses, lambda client: client.compliance.standards())["checks"]
     checks = [check for check in checks if standard is None or standard in check["controls"]]
     if as_json:
@@ -202,9 +202,9 @@ def checks_command(standard: str | None, addresses: list[str], as_json: bool) ->
 @ca_option
 @json_option
 def verify_command(folder: Path, authorities: tuple[Path, ...], as_json: bool) -> None:
-    """Check a report's folder without a node: are its files those that the cluster has signed?
+    """Verify the signature of a report folder offline.
 
-    Exit status 1 when they are not.
+    The exit status is 1 if the files are not the ones that the cluster signed.
     """
     from node.features.audit.compliance.signed_files import verify_report_folder
     from node.identity.chain_signatures import SignedHeadInvalid

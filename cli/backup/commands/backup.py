@@ -1,7 +1,9 @@
-"""Copy the whole cluster to FILE while it runs: executions, history, workflows, named HTTP clients.
+"""Back up a running cluster to FILE.
 
-FILE appears only when the copy is whole and its checksum was verified; until then it is FILE.part. FILE has the
-hashes of API tokens, but no node keys, members or join tokens. The keys of personal data go to FILE.keys.
+The backup contains executions, history, workflows, named HTTP clients and the hashes of API tokens. It contains no node
+keys, members or join tokens. The keys for personal data are written to FILE.keys.
+
+The data is downloaded to FILE.part, which is renamed once it is complete and its checksum is verified.
 """
 
 from __future__ import annotations
@@ -62,7 +64,8 @@ def command(
         summary = run_or_exit(lambda: verify_backup(part))
         if summary.header.lineage:
             keys_summary = run_or_exit(lambda: verify_keys(keys_part))
-            os.replace(keys_part, keys)  # first: newer keys open an older FILE, but not the other way round
+            # Keys first: newer keys decrypt an older backup, but not the reverse.
+            os.replace(keys_part, keys)
             _sync_directory(file.parent)
         os.replace(part, file)
         _sync_directory(file.parent)
@@ -85,7 +88,7 @@ def command(
 async def _download(
     addresses: list[str], part: Path, keys_part: Path, *, with_audit: bool, with_logs: bool
 ) -> None:
-    """Everything into the files, synced."""
+    """Download the backup and its keys, and sync both files to disk."""
     console = live_console(stderr=True)
     progress = Progress(
         SpinnerColumn(), TextColumn("backup"), DownloadColumn(), TransferSpeedColumn(), TimeElapsedColumn(),
@@ -105,7 +108,7 @@ async def _download(
 
 
 def _create_private(path: Path) -> BinaryIO:
-    """A new file that only this user can read, in the place of that of an earlier try."""
+    """Create a file that only this user can read, replacing any left by an earlier attempt."""
     path.unlink(missing_ok=True)
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb")
 

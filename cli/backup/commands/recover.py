@@ -1,7 +1,8 @@
-"""After most voters are lost for good: make a cluster of one from the directory of one that is left.
+"""Recover a cluster that has permanently lost most of its voters.
 
-What the lost voters acknowledged without this one is gone. Run it on the voter with the newest data; it first
-shows what it knows, and changes nothing before you agree.
+This turns the data directory of a surviving voter into a single-node cluster. Writes that only the lost voters
+acknowledged are lost, so run it on the voter with the newest data. The command first shows what that voter has, and
+changes nothing until you confirm.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from cli.ui.output import note
 SECTION = "Keep copies"
 ORDER = 30
 
-# What is to be typed before the log of a cluster is given up.
+# The user must type this before the old cluster's log is abandoned.
 _CONFIRMATION_WORD: Final = "recover"
 
 

@@ -1,4 +1,4 @@
-"""Certificates and keys between nodes: who has which, and to replace them."""
+"""List and rotate the certificates and keys used between nodes."""
 
 from __future__ import annotations
 
@@ -40,10 +40,10 @@ command = CommandGroup()
     show_default=True, help="Where node.key and node.csr are written.",
 )  # fmt: skip
 def request_command(data_dir: Path, role: Literal["voter", "worker", "witness"], out: Path) -> None:
-    """For a PKI of your own: make a key, and a request for its certificate that names the node and its role.
+    """Create a key and a certificate signing request for your own PKI.
 
-    The PKI has to keep both names (subject alternative names, URI) and allow server and client authentication. A
-    witness has the certificate of a voter.
+    The request names the node and its role as URI subject alternative names. Your CA must preserve both, and allow
+    server and client authentication. A witness uses a voter's certificate.
     """
     from node.identity.external_pki import write_request
     from node.process.bootstrap import node_name
@@ -65,7 +65,10 @@ def request_command(data_dir: Path, role: Literal["voter", "worker", "witness"],
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """Show when each node's certificate ends (it is renewed long before), and what is being replaced."""
+    """Show when node certificates expire, and any rotation in progress.
+
+    Certificates are renewed automatically, long before they expire.
+    """
 
     async def request(client: Client) -> tuple[Cluster, tuple[Member, ...]]:
         return await client.cluster.view(), await client.cluster.members()
@@ -87,7 +90,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 
 
 def expiry_text(moment: str | None) -> str:
-    """A date, and how far it is."""
+    """Format an expiry date with the time that remains."""
     if moment is None:
         return "not told yet"
     at = datetime.fromisoformat(moment)
@@ -109,9 +112,9 @@ def expiry_text(moment: str | None) -> str:
 @node_option
 @json_option
 def rotate_ca_command(finish: bool, timeout_s: float, addresses: list[str], as_json: bool) -> None:
-    """Replace the cluster's CA while everything runs. Join tokens made before are good for nothing afterwards.
+    """Rotate the cluster's CA without downtime.
 
-    Both CAs are trusted until every node has a certificate of the new one.
+    Both CAs are trusted until every node has a certificate from the new one. Existing join tokens become invalid.
     """
     _rotate("ca", finish, timeout_s, addresses, as_json)
 
@@ -125,7 +128,7 @@ def rotate_ca_command(finish: bool, timeout_s: float, addresses: list[str], as_j
 @node_option
 @json_option
 def rotate_gossip_command(timeout_s: float, addresses: list[str], as_json: bool) -> None:
-    """Replace the key that seals gossip between nodes. No node is cut off meanwhile."""
+    """Rotate the gossip encryption key without disconnecting any node."""
     _rotate("gossip_keys", False, timeout_s, addresses, as_json)
 
 

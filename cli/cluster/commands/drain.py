@@ -1,9 +1,11 @@
-"""Give a node no new tasks. What runs there ends or is handed over; leadership and vote move.
+"""Stop sending new tasks to a node.
 
-NODE is an id, the beginning of one, or an address (`members` shows them).
+Its running tasks finish or are handed over, and its leadership and vote move to other nodes. NODE is an id, an id
+prefix or an address (see `members`).
 
-With --within the node will be taken away. What it has not begun goes back, and pure and read steps that will not end in
-time go to others at once, which uses up no retry. A write that runs is never stopped.
+Use --within if the node will be shut down after a known time. Tasks that it has not started return to the queue. Pure
+and read steps that would not finish in time move to other nodes immediately, without using up a retry. A running write
+is never interrupted.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from thaiyyal.client import Client
 SECTION = "Operate a cluster"
 ORDER = 130
 
-# How often a command that waits looks again.
+# The polling interval for --wait.
 _poll_s: Final = 0.5
 _within_s_max: Final = 86_400.0
 
@@ -89,7 +91,7 @@ def _running(member: Member) -> str:
 
 
 def leave_command_hint(member: Member) -> str:
-    """The command, and where to give it: an API on loopback is another node's for every other host."""
+    """Return the `leave` command for a node, noting that it must run on that host if the API is on loopback."""
     api = member.api_address
     is_elsewhere = is_loopback(parse_address(api)[0]) and not is_loopback(parse_address(member.address)[0])
     option = "" if api == "127.0.0.1:7410" else f" --node {api}"

@@ -1,6 +1,7 @@
-"""Let the node at --node go for good: it drains, is no member any more, and ends.
+"""Make the node at --node leave the cluster permanently.
 
-Its data directory is of no use afterwards; to come back it joins anew.
+The node drains, gives up its membership and exits. Its data directory cannot be reused. To return, it must join as a
+new node.
 """
 
 from __future__ import annotations

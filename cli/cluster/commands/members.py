@@ -1,9 +1,12 @@
-"""Show every node: its vote, status, load, and why it is not up.
+"""List the nodes with their vote, status, load and any problem.
 
-VOTE is leader or voter (they hold the log), learner (catches up), standby (may vote, is not needed) or worker.
-WALLS: it can run the Python steps of tenants that have rules about connections.
-RESERVED: what steps with `resources` have there, of what it offers them.
-REGION: only where a node was started with --region.
+VOTE is leader or voter (stores the log), learner (catching up), standby (can vote, but is not needed) or worker.
+
+`WALLS` shows whether the node has a sandbox, which Python steps need if their tenant has `connect` rules.
+
+RESERVED shows what steps with `resources` have reserved, out of the node's capacity.
+
+REGION appears only if a node was started with --region.
 """
 
 from __future__ import annotations
@@ -42,9 +45,8 @@ def command(addresses: list[str], as_json: bool) -> None:
     if as_json:
         print_json([dict(member.raw) for member in members])
         return
-    at = (
-        MEMBER_COLUMNS.index("QUEUES") if sys.stdout.isatty() else len(MEMBER_COLUMNS)
-    )  # scripts count fields
+    # Scripts rely on the column positions.
+    at = MEMBER_COLUMNS.index("QUEUES") if sys.stdout.isatty() else len(MEMBER_COLUMNS)
     columns, rows = rows_with_capabilities(members, cluster.answered_by, at=at)
     at = columns.index("VOTE") if sys.stdout.isatty() else len(columns)
     print_table(*with_regions(members, columns, rows, at=at), drops=("WALLS", "RESERVED", *MEMBER_DROPS))

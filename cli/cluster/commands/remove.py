@@ -1,6 +1,6 @@
-"""Forget a node for ever, for one that is dead and does not come back.
+"""Permanently remove a dead node from the cluster.
 
-A node that lives is drained first (`drain NODE --wait`), or leaves by itself (`leave`).
+If the node is still running, drain it first (`drain NODE --wait`) or use `leave`.
 """
 
 from __future__ import annotations
@@ -47,9 +47,8 @@ def command(name: str, force: bool, yes: bool, addresses: list[str], as_json: bo
     else:
         note(f"{name} is no member any more, and can never be one again")
         if is_regional_voter(found):
-            with contextlib.suppress(
-                ApiError, Unreachable, TimeoutError
-            ):  # the node that was asked may be gone
+            # The called node may be the one that was removed.
+            with contextlib.suppress(ApiError, Unreachable, TimeoutError):
                 view = call_node(
                     addresses, lambda client: asyncio.wait_for(client.regions.view(), _view_timeout_s)
                 )

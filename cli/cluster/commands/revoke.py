@@ -1,7 +1,7 @@
-"""Cut a node off now: for one that was broken into, or whose disk was stolen.
+"""Immediately cut off a node that is compromised or was stolen.
 
-Every other node closes its links to it and refuses its certificate; what it runs is handed over as from a dead
-node. Then gossip's keys and the cluster's CA are replaced, since it knows them.
+All other nodes close their connections to it and reject its certificate. Its tasks are handled as if it had died. The
+gossip keys and the cluster's CA are then rotated, because the node knows them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Show how many losses the cluster survives, the node that answers, and what is under way."""
+"""Show the cluster's fault tolerance and load, and the node's status."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def command(addresses: list[str], as_json: bool, everything: bool) -> None:
 
 
 def print_fault_tolerance(cluster: Cluster) -> None:
-    """The lines for `status`, in the colour of what they say."""
+    """Print the fault tolerance, coloured by severity, and any upgrade or key rotation in progress."""
     style = "green" if cluster.losses_survived > 0 else "yellow"
     if cluster.leader_id is None or cluster.losses_survived < 0:
         style = "red"
@@ -70,7 +70,7 @@ def print_fault_tolerance(cluster: Cluster) -> None:
 
 
 def print_regions(addresses: list[str]) -> None:
-    """In one line, if that can be had."""
+    """Print a one-line summary of the regions, if it is available."""
     try:
         view = call_node(addresses, lambda client: client.regions.view(), retry=WAIT_FOR_DIAGNOSIS)
     except (ApiError, Unreachable):
@@ -80,7 +80,7 @@ def print_regions(addresses: list[str]) -> None:
 
 
 def feature_level_line(cluster: Cluster) -> str:
-    """In one line: what all members know, and who is to be upgraded; "" when nothing is held back."""
+    """Describe the cluster's feature level and the nodes that need an upgrade, or return "" if it is current."""
     level, highest, behind = (
         cluster.feature_level,
         cluster.feature_level_max,
@@ -119,7 +119,7 @@ _WHOLE_CLUSTER: Final = (
 
 
 def _summary_rows(status: Mapping[str, Any], cluster: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """What people look for first: this node, then all of them."""
+    """Return the most important fields of this node, followed by those of the cluster."""
     rows = [
         (name, value_text(status[name], width=80))
         for name in _THIS_NODE

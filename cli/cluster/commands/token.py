@@ -1,4 +1,4 @@
-"""Join tokens: `create`, `list`, `revoke ID`."""
+"""Create, list or revoke the tokens that let nodes join."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SECTION = "Operate a cluster"
 ORDER = 50
 
 _REGION_PLACEHOLDER: Final = "REGION"
-"""No region may be called so: a line that is pasted as it is gets an error, not a node in the wrong place."""
+"""An invalid region name, so that pasting the command unedited fails instead of using a wrong region."""
 
 command = CommandGroup()
 
@@ -50,9 +50,9 @@ command = CommandGroup()
 def create_command(
     role: Any, region: str, ttl: float, uses: int, text: str, quiet: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """Make a join token and print the line that starts a node with it.
+    """Create a join token, and print the command that uses it.
 
-    Whoever has it can join: hand it over as you would a password.
+    Anyone who has the token can join the cluster, so treat it like a password.
     """
     site = Site(region, is_witness=role == "witness")
     role = "voter" if site.is_witness else role
@@ -89,7 +89,7 @@ def create_command(
 
 
 def start_line(token: JoinToken, members: Sequence[Member], site: Site = NO_SITE) -> str:
-    """What to paste on the host of the new node. On one machine ports and directory must be its own."""
+    """Return the `start` command for a new node. On a loopback cluster, it gets its own ports and directory."""
     live = [member for member in members if member.status == "up" and member.address]
     voters = [member for member in live if member.vote in ("leader", "voter")] or live
     addresses = [member.address for member in voters[:2]]
@@ -104,7 +104,7 @@ def start_line(token: JoinToken, members: Sequence[Member], site: Site = NO_SITE
         api = _next_free_port(port, taken)
         short = "" if host == "127.0.0.1" else f"[{host}]" if ":" in host else host
         own.append(f"--data-dir node{len(members) + 1} --cluster {short}:{port} --api {short}:{api}")
-        addresses = addresses[:1]  # it runs, and it is on the same machine
+        addresses = addresses[:1]  # One live local node is enough.
     parts += own
     parts += [f"--join {','.join(addresses) or 'HOST:7411'}", f"--token {token.text}"]
     if token.role == "worker":
@@ -117,7 +117,7 @@ def start_line(token: JoinToken, members: Sequence[Member], site: Site = NO_SITE
 
 
 def _next_free_port(after: int, taken: set[int]) -> int:
-    """The next port that no member has and nobody listens on here; another one may be first, and `start` says so."""
+    """Return the next local port that is free and unused by members. If it is taken later, `start` reports that."""
     for port in range(after + 1, min(after + 200, 65536)):
         if port not in taken and port_is_free(port) and port_is_free(port, udp=True):
             return port
@@ -127,7 +127,7 @@ def _next_free_port(after: int, taken: set[int]) -> int:
 def _time_left_text(moment: str) -> str:
     seconds = (datetime.fromisoformat(moment) - datetime.now(UTC)).total_seconds()
     for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
-        if seconds >= size - 5:  # what was made for an hour is told as one
+        if seconds >= size - 5:  # Show a new one-hour token as "1 h".
             return f"{seconds / size:.0f} {unit}"
     return f"{max(0.0, seconds):.0f} s"
 
@@ -136,7 +136,10 @@ def _time_left_text(moment: str) -> str:
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """List the tokens that can still be used; their text is shown only when they are made."""
+    """List the join tokens that are still valid.
+
+    A token's secret is shown only when it is created.
+    """
     tokens = call_node(addresses, lambda client: client.cluster.tokens())
     if as_json:
         print_json(
@@ -170,6 +173,6 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @change_request_options
 @node_option
 def revoke_command(token_id: str, addresses: list[str]) -> None:
-    """Take a token back: nothing can join with it any more. Nodes that have joined stay."""
+    """Revoke a join token. Nodes that have already joined stay."""
     call_node(addresses, lambda client: client.cluster.revoke_token(token_id))
     note(f"{token_id} is good for nothing any more")

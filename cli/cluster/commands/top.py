@@ -1,4 +1,7 @@
-"""Watch the cluster at work; Ctrl-C ends it. Where the output is no terminal, pictures follow each other."""
+"""Show live cluster activity, until Ctrl-C.
+
+If the output is not a terminal, each update is printed below the previous one.
+"""
 
 from __future__ import annotations
 
@@ -32,17 +35,17 @@ ORDER = 30
 
 _bar_width: Final = 30
 queues_max: Final = 10
-"""Shown at once; `thaiyyal-node queues list` has all."""
+"""The most queues to show. `thaiyyal-node queues list` shows all of them."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterReading:
-    """The cluster at one moment (`at`: monotonic seconds of this process)."""
+    """One sample of the cluster's state. `at` is this process's monotonic time in seconds."""
 
     at: float
     cluster: Cluster
     members: tuple[Member, ...]
-    demand: Mapping[str, Any] = field(default_factory=dict)  # of `/v1/autoscale`; {}: nobody can tell
+    demand: Mapping[str, Any] = field(default_factory=dict)  # From `/v1/autoscale`. Empty if unavailable.
 
 
 @click.command()
@@ -100,13 +103,13 @@ async def _read(client: Client) -> ClusterReading:
     members = await client.cluster.members()
     try:
         demand = await client.autoscale()
-    except ApiError:  # nobody leads: what the nodes see is told all the same
+    except ApiError:  # Without a leader, still show what the nodes see.
         demand = {}
     return ClusterReading(time.monotonic(), cluster, members, demand)
 
 
 def render_screen(before: ClusterReading | None, now: ClusterReading) -> Group:
-    """What is drawn. With the reading before it, rates too."""
+    """Render one reading, with rates if there is a previous one."""
     cluster = now.cluster
     leader = next((member for member in now.members if member.id == cluster.leader_id), None)
     led_by = f"{leader.id} at {leader.address}" if leader is not None else cluster.leader_id or "nobody"
@@ -139,7 +142,7 @@ def render_screen(before: ClusterReading | None, now: ClusterReading) -> Group:
 
 
 def _queues(now: ClusterReading) -> list[RenderableType]:
-    """The queues with something in them or under way, those where it waits longest first."""
+    """Render the queues that have waiting or running tasks, longest wait first."""
     busy = [
         (name, queue)
         for name, queue in now.demand.get("queues", {}).items()

@@ -1,4 +1,4 @@
-"""Let another voter lead: NODE, or the one that is furthest."""
+"""Transfer leadership to NODE, or to the most up-to-date voter."""
 
 from __future__ import annotations
 

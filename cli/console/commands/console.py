@@ -1,6 +1,6 @@
 """Print a link to the web console that logs you in.
 
-What logs you in stands behind its `#`, which browsers keep to themselves.
+The token is in the part after `#`, which browsers do not send to the server.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ SECTION = "Look at executions"
 ORDER = 10
 
 PROXY_TOKEN_S: Final = 12 * 3600.0
-"""Of the token in a link through a proxy: a day's work."""
+"""The lifetime of the token in a link that goes through a proxy: one working day."""
 
 
 @click.command()
@@ -52,7 +52,7 @@ def command(addresses: list[str]) -> None:
 
 
 def _first_reachable(addresses: list[str]) -> str:
-    """The first address with a node behind it; a refusal is an answer too. Raises Unreachable when there is none."""
+    """Return the first address at which a node responds, even with an error. Raises `Unreachable` if none does."""
     for address in addresses:
         try:
             call_node([address], Client.status, retry=FAIL_FAST)
@@ -65,13 +65,15 @@ def _first_reachable(addresses: list[str]) -> str:
 
 
 def _create_proxy_token(addresses: list[str]) -> str:
-    """A token of the cluster: the proxy asks now this node and now that, and each has a local credential of its own.
-    "" while none can be made: then the way leads to this node alone."""
-    name = f"console of {user_at_host()}"[:100]  # as long as names may be
+    """Create a cluster-wide token, because a proxy may pick any node and a local credential works on only one.
+
+    Return "" if no token can be created now. The link then points directly to this node.
+    """
+    name = f"console of {user_at_host()}"[:100]  # The length limit for token names.
 
     async def renew(client: Client) -> ApiToken:
         now = datetime.now(UTC)
-        for old in await client.access.tokens():  # else they stay in the list until it is full
+        for old in await client.access.tokens():  # Expired tokens would otherwise fill the list.
             if old.name == name and datetime.fromisoformat(old.expires_at) <= now:
                 await client.access.revoke_token(old.id)
         return await client.access.create_token(name, role="admin", tenant="*", ttl_s=PROXY_TOKEN_S)
@@ -91,7 +93,7 @@ def _create_proxy_token(addresses: list[str]) -> str:
 
 
 def user_at_host() -> str:
-    """Who runs this command here: user@host."""
+    """Return `user@host` for the current user."""
     try:
         return f"{getpass.getuser()}@{socket.gethostname()}"[:200]
     except (KeyError, OSError):  # a user without a name

@@ -5,7 +5,7 @@
   thaiyyal-node cost --by workflow --last 30d
   thaiyyal-node cost --by tag:team --month 2026-12
 
-With a role for all tenants it shows them all, and what the nodes cost while idle.
+If your role covers all tenants, the report includes all of them and the cost of idle nodes.
 """
 
 from __future__ import annotations

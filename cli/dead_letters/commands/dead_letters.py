@@ -1,7 +1,7 @@
-"""Steps that failed for good and wait: `list`, `groups`, `show`, `redrive`, `resolve`, `purge`, `export`.
+"""Inspect, redrive, resolve or purge steps in the dead-letter queue.
 
-A step waits as a dead letter when its policy says `on_exhausted: dead_letter`, and with its whole execution when it
-says `pause`.
+A step that has no retries left becomes a dead letter if its policy has `on_exhausted: dead_letter`. With `pause`, its
+whole execution waits too.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _FILTERS: Final = (
 
 
 def filter_options(command: Command) -> Command:
-    """The options that say which letters; they arrive as `**filters`."""
+    """Add the options that select dead letters. The command receives them as `**filters`."""
     command = click.option("--up-to", metavar="ID", help="Only this one and earlier ones.")(command)
     command = click.option(
         "--newer-than", "newer_than_s", type=DurationParam(), help="Waiting no longer than this."
@@ -134,7 +134,10 @@ def _step(letter: DeadLetter) -> str:
 @node_option
 @json_option
 def groups_command(limit: int, addresses: list[str], as_json: bool, **filters: Any) -> None:
-    """Group dead letters whose failures are alike: same workflow, step, code, and text but for numbers and ids."""
+    """Group dead letters by similar failures.
+
+    A group has the same workflow, step, error code and message, ignoring numbers and ids.
+    """
     groups: tuple[DeadLetterGroup, ...] = call_node(
         addresses, lambda client: client.dead_letters.groups(limit=limit, **_active_filters(filters))
     )
@@ -242,7 +245,7 @@ def redrive_command(
     as_json: bool,
     **filters: Any,
 ) -> None:
-    """Try steps again: those named, or all that match.
+    """Retry the given dead letters, or all that match the filters.
 
     The attempt count is reset. A write that is in doubt keeps its idempotency key, and a refused write gets a new one.
     With --input, the key is always new, so the command warns first if a write may then take effect twice.
@@ -301,7 +304,10 @@ def purge_command(
     as_json: bool,
     **filters: Any,
 ) -> None:
-    """Let steps fail after all: those named, or all that match. Their executions end with the errors of the steps."""
+    """Discard the given dead letters, or all that match the filters.
+
+    Their steps fail, and their executions end with those errors.
+    """
     _check_selection(letter_ids, filters, everything=everything, dry_run=dry_run)
     if letter_ids:
         _change_each(addresses, letter_ids, lambda client, id: client.dead_letters.purge(id), as_json)
@@ -315,7 +321,7 @@ def purge_command(
 @why_option
 @node_option
 def export_command(inputs: bool, addresses: list[str], **filters: Any) -> None:
-    """Print every one that matches as a line of JSON, newest first."""
+    """Print all matching dead letters as JSON lines, newest first."""
 
     async def request(client: Client) -> int:
         count = 0

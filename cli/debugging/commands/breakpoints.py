@@ -1,7 +1,7 @@
-"""Hold live executions before a step: `add`, `list`, `show`, `extend`, `remove`, `continue`.
+"""Pause running executions before a step, to inspect them.
 
-A breakpoint ends after its time, and holds only so many executions at once. What it holds is looked at with
-`thaiyyal-node debug ID`.
+A breakpoint expires after a set time, and pauses only a limited number of executions at once. Inspect a paused
+execution with `thaiyyal-node debug ID`.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def add_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Hold executions of a workflow before one of its steps."""
+    """Pause executions of a workflow before one of its steps."""
     if "@" in workflow_id:
         raise click.UsageError("a breakpoint is for all versions of a workflow: name it without @")
     if when is not None and not when.strip():
@@ -85,7 +85,7 @@ def add_command(
 @node_option
 @json_option
 def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -> None:
-    """List the breakpoints that have not ended."""
+    """List active breakpoints."""
     points = call_node(addresses, lambda client: client.breakpoints.list(workflow_id=workflow_id))
     if as_json:
         print_json({"breakpoints": [dict(point.raw) for point in points]})
@@ -116,7 +116,7 @@ def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -
 @node_option
 @json_option
 def show_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> None:
-    """Show one, and what it holds."""
+    """Show a breakpoint and the executions paused at it."""
     point = call_node(addresses, lambda client: client.breakpoints.get(breakpoint_id))
     if as_json:
         print_json(dict(point.raw))
@@ -152,7 +152,7 @@ def show_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> Non
 @node_option
 @json_option
 def extend_command(breakpoint_id: str, for_s: float, addresses: list[str], as_json: bool) -> None:
-    """Give one more time, up to a day after it was set."""
+    """Extend a breakpoint, up to one day after it was set."""
     _print_breakpoint(
         call_node(addresses, lambda client: client.breakpoints.extend(breakpoint_id, for_s=for_s)),
         as_json=as_json,
@@ -165,7 +165,7 @@ def extend_command(breakpoint_id: str, for_s: float, addresses: list[str], as_js
 @node_option
 @json_option
 def remove_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> None:
-    """Remove one; what it holds goes on."""
+    """Remove a breakpoint and resume the executions paused at it."""
     point = call_node(addresses, lambda client: client.breakpoints.remove(breakpoint_id))
     if as_json:
         print_json(dict(point.raw))
@@ -203,7 +203,7 @@ def continue_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Let the held steps of an execution run, or one of them.
+    """Resume one or all of the paused steps of an execution.
 
     With --input, a write gets a new idempotency key, so the command warns first if it may then take effect twice.
     """

@@ -1,7 +1,8 @@
-"""Let an editor step through executions, by the Debug Adapter Protocol.
+"""Debug executions in an editor, using the Debug Adapter Protocol.
 
-An editor starts this, and talks to it on standard input and output. `launch` replays an execution or a bundle, forwards
-and backwards; `attach` holds live executions at breakpoints while the session lasts. See docs/editor.md.
+The editor starts this command and communicates with it over standard input and output. `launch` replays an execution or
+a debug bundle, forwards and backwards. `attach` pauses running executions at breakpoints for the length of the session.
+See docs/editor.md.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ def command(addresses: list[str]) -> None:
         raise exits.Stop(
             "an editor starts this (docs/editor.md); on a terminal use `thaiyyal-node debug`", exits.USAGE
         )
-    # From here on nothing else can read the editor's messages, or print between ours.
+    # Reserve the original streams for the protocol, so that no other code can read from or write to them.
     incoming, outgoing = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
     with open(os.devnull, "rb") as nothing:
         os.dup2(nothing.fileno(), 0)

@@ -1,9 +1,10 @@
-"""Step through an execution, forwards and backwards: its values at any event, and where they came from.
+"""Step through an execution, forwards and backwards.
 
-On a terminal it is a dialogue, in which `help` lists the commands. Lines from a pipe are a script, which ends at its
-first failure. With --at it shows that event and ends.
+You can inspect the values at any event and see where they came from. On a terminal, the command is interactive; type
+`help` to list its commands. Piped input runs as a script that stops at the first failure. With --at, the command shows
+one event and exits.
 
---export writes it into one file, a bundle. With such a FILE in the place of the id, no node is needed.
+--export saves the execution as a debug bundle. Give that FILE instead of an id to debug without a node.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Try a change on recorded executions: what it would have done, with nothing sent.
+"""Test a change against recorded executions, without side effects.
 
-Steps that compute run here, with today's definition and code and without a network. Steps that read, write or wait
-are answered from the recording, as long as they ask the same. A file of `debug --export` needs no node.
+Steps that only compute run locally, with the current definition and code and no network. Steps that read, write or wait
+get their recorded results, as long as their requests are unchanged. A bundle from `debug --export` needs no node.
 
 \b
   thaiyyal-node replay --workflow order --last 1000 --with order.json
   thaiyyal-node replay tests/*.tnx --with order.json --load mysteps
 
-Exit status 1 when something differs, when a replay has failed, and when there was nothing to try the change on.
+The exit status is 1 if anything differs, a replay fails, or there is no execution to test the change on.
 """
 
 from __future__ import annotations

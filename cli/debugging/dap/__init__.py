@@ -1,11 +1,12 @@
-"""`thaiyyal-node dap`: the Debug Adapter Protocol, by which an editor steps through executions (docs/editor.md).
+"""`thaiyyal-node dap`: a Debug Adapter Protocol server for stepping through executions (docs/editor.md).
 
-`session.py` is one conversation, over `framing.py` and `editor.py`. Its first request chooses what it is:
+Start with `session.py`, which talks to the editor through `framing.py` and `editor.py`. The `launch` or `attach`
+request selects one of three modes:
 
-    launching.py   a replay. `stops.py` has its places, `moving.py` where an order leads, `looking.py` what is seen
-                   there, `marks.py` in which text; `stepping_in.py` starts `debuggee.py` for a Python function
-    attaching.py   breakpoints of a cluster, which `leases.py` keeps alive; `holds.py` is a step that they hold
-    relay.py       the session of that Python function, which is handed through to debugpy
+- `launch_mode.py` steps through a replay. It uses `stops.py`, `navigation.py`, `stop_inspector.py` and
+  `replay_breakpoints.py`. `step_in.py` starts `debuggee.py` for a Python function.
+- `attach_mode.py` sets breakpoints in a cluster. `leases.py` renews them, and `paused_step.py` shows a paused step.
+- `relay.py` forwards the session of a Python function to debugpy.
 
-`lines.py` tells the steps of a file by their lines, and `variables.py` shows values.
+`lines.py` maps the lines of a file to steps, and `variables.py` displays values.
 """

@@ -1,4 +1,4 @@
-"""What a configuration may leave to the command's options and its environment: the node, the reason, the folder."""
+"""Defaults that a configuration takes from the command's options and environment: node, reason and directory."""
 
 from __future__ import annotations
 
@@ -17,14 +17,16 @@ C = TypeVar("C", LaunchArguments, AttachArguments)
 
 @dataclass(frozen=True)
 class AdapterDefaults:
-    """`folder`: where the adapter was started."""
+    """The adapter's node addresses, and the directory in which it was started."""
 
     addresses: list[str]
     folder: str
 
     def configuration(self, request: DapRequest, kind: type[C]) -> C:
-        """The process is in its `cwd` from here on. Editors add fields of their own, so only a name that is nearly one
-        of ours is refused. Raises Refused."""
+        """Parse a configuration and change to its `cwd`. Raises `DapRequestError`.
+
+        Editors add their own fields, so an unknown field is rejected only if it is `token` or looks like a typo.
+        """
         config, names = request.arguments(kind), kind.__struct_encode_fields__
         for name in sorted(request.raw_arguments.keys() - set(names)):
             if name == "token":
@@ -38,7 +40,7 @@ class AdapterDefaults:
         return config
 
     def client(self, config: LaunchArguments | AttachArguments, retry: RetrySettings | None = None) -> Client:
-        """It finds its token as those of all commands do. Raises Refused."""
+        """Return a client that finds its token as in any other command. Raises `DapRequestError`."""
         try:
             parts = [part for each in as_list(config.node) for part in each.split(",") if part.strip()]
             return Client(

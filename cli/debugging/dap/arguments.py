@@ -1,4 +1,4 @@
-"""What the requests of an editor have. It may send more: that is passed over."""
+"""The arguments of the editor's requests. Unknown fields are ignored."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta, Struct
 
 breakpoints_max: Final = 1000
-"""In one file."""
+"""The most breakpoints in one file."""
 
 Count = Annotated[int, Meta(ge=0)]
 
@@ -17,7 +17,7 @@ class _Arguments(Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 class InitializeArguments(_Arguments, frozen=True):
-    """What an editor says of itself."""
+    """The editor's capabilities and conventions."""
 
     lines_start_at1: bool = True
     columns_start_at1: bool = True
@@ -27,7 +27,7 @@ class InitializeArguments(_Arguments, frozen=True):
 
 
 class LaunchArguments(_Arguments, frozen=True):
-    """A configuration of a replay. deploy/vscode/package.json describes the same."""
+    """The launch configuration of a replay. deploy/vscode/package.json declares the same fields."""
 
     execution: str | None = None
     bundle: str | None = None
@@ -44,7 +44,7 @@ class LaunchArguments(_Arguments, frozen=True):
 
 
 class AttachArguments(_Arguments, frozen=True):
-    """A configuration of breakpoints in a cluster."""
+    """The configuration for setting breakpoints in a cluster."""
 
     workflow: str | None = None
     workflow_id: str | None = None
@@ -55,7 +55,7 @@ class AttachArguments(_Arguments, frozen=True):
 
 
 class FunctionTarget(_Arguments, frozen=True):
-    """Where a Python function waits for its debugger, and its first line."""
+    """The socket at which a Python function waits for its debugger, and the function's first line."""
 
     socket: str
     file: str
@@ -64,26 +64,26 @@ class FunctionTarget(_Arguments, frozen=True):
 
 
 class AttachToFunctionArguments(_Arguments, frozen=True):
-    """The configuration that a replay gives the editor for a session below its own."""
+    """The configuration that a replay sends to the editor to start a child session."""
 
     function: FunctionTarget
 
 
 class RestartArguments(_Arguments, frozen=True):
-    """With the configuration as it is by now, if the editor sends that."""
+    """The arguments of `restart`, with the latest configuration if the editor sends it."""
 
     arguments: dict[str, Any] | None = None
 
 
 class DapSource(_Arguments, frozen=True):
-    """A file, or a text that the adapter serves."""
+    """A file, or a document that the adapter serves."""
 
     path: str | None = None
     source_reference: int = 0
 
 
 class SourceBreakpoint(_Arguments, frozen=True):
-    """A breakpoint as it was clicked."""
+    """A breakpoint at the position where the user set it."""
 
     line: Count
     column: Count | None = None
@@ -91,7 +91,7 @@ class SourceBreakpoint(_Arguments, frozen=True):
 
 
 class SetBreakpointsArguments(_Arguments, frozen=True):
-    """All of one source."""
+    """All breakpoints of one source."""
 
     source: DapSource
     breakpoints: Annotated[list[SourceBreakpoint], Meta(max_length=breakpoints_max)] | None = None
@@ -99,7 +99,7 @@ class SetBreakpointsArguments(_Arguments, frozen=True):
 
     @property
     def requested(self) -> list[SourceBreakpoint]:
-        """Old editors send lines only."""
+        """The requested breakpoints. Older editors send only `lines`."""
         return (
             [SourceBreakpoint(line=line) for line in self.lines]
             if self.breakpoints is None
@@ -108,19 +108,19 @@ class SetBreakpointsArguments(_Arguments, frozen=True):
 
 
 class SetFiltersArguments(_Arguments, frozen=True):
-    """Of `setExceptionBreakpoints`."""
+    """The arguments of `setExceptionBreakpoints`."""
 
     filters: list[str] = []
 
 
 class ThreadArguments(_Arguments, frozen=True):
-    """Of `continue`, `next` and their like."""
+    """The arguments of `continue`, `next` and similar requests."""
 
     thread_id: int
 
 
 class StackTraceArguments(_Arguments, frozen=True):
-    """`levels` 0: all."""
+    """The arguments of `stackTrace`. If `levels` is 0, all frames are returned."""
 
     thread_id: int
     start_frame: Count = 0
@@ -128,13 +128,13 @@ class StackTraceArguments(_Arguments, frozen=True):
 
 
 class FrameArguments(_Arguments, frozen=True):
-    """Of `scopes`."""
+    """The arguments of `scopes`."""
 
     frame_id: int
 
 
 class VariablesArguments(_Arguments, frozen=True):
-    """`count` 0: all."""
+    """The arguments of `variables`. If `count` is 0, all variables are requested."""
 
     variables_reference: int
     filter: Literal["indexed", "named"] | None = None
@@ -143,7 +143,7 @@ class VariablesArguments(_Arguments, frozen=True):
 
 
 class SetVariableArguments(_Arguments, frozen=True):
-    """`value` is an expression."""
+    """The arguments of `setVariable`. `value` is an expression."""
 
     variables_reference: int
     name: str
@@ -151,7 +151,7 @@ class SetVariableArguments(_Arguments, frozen=True):
 
 
 class EvaluateArguments(_Arguments, frozen=True):
-    """Without a frame: where it has stopped last."""
+    """The arguments of `evaluate`. Without a frame, the latest stop is used."""
 
     expression: str
     frame_id: int | None = None
@@ -159,12 +159,12 @@ class EvaluateArguments(_Arguments, frozen=True):
 
 
 class SourceArguments(_Arguments, frozen=True):
-    """Either names it."""
+    """The arguments of `source`. Either field identifies the document."""
 
     source_reference: int = 0
     source: DapSource | None = None
 
 
 def as_list(given: str | list[str] | None) -> list[str]:
-    """Where a configuration may have one, or several."""
+    """Normalize a configuration field that accepts one string or a list."""
     return [given] if isinstance(given, str) else given or []

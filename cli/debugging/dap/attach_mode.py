@@ -1,4 +1,4 @@
-"""A session of `attach`: the editor's breakpoints are those of a cluster, and each step that they hold is a thread."""
+"""The `attach` mode: editor breakpoints are set in a cluster, and each paused step is shown as a thread."""
 
 from __future__ import annotations
 
@@ -36,13 +36,13 @@ from thaiyyal.client import ApiError, Client, ClientError, RetrySettings, WaitsF
 
 POLL_INTERVAL_S: Final = 0.5
 _RETRY: Final = RetrySettings(total_max_s=12.0, delay_max_s=1.0, answer_timeout_s=12.0)
-"""Outlasts an election, and leaves time to try again before a breakpoint ends."""
+"""Retries long enough to outlast an election, but leaves time for another try before a breakpoint expires."""
 _UNSUPPORTED: Final = {"supportsStepBack": False, "supportsRestartRequest": False}
 
 
 @dataclass(slots=True)
 class _EditorBreakpoint:
-    """A breakpoint of the editor. Without `terms` its click means nothing."""
+    """A breakpoint in the editor. `spec` is None if it is not on a step."""
 
     id: int
     spec: BreakpointSpec | None
@@ -52,7 +52,7 @@ class _EditorBreakpoint:
 
 
 class AttachMode:
-    """A `Mode`. Owns the threads. Whoever asks the cluster what is held, or changes that, has the lock."""
+    """A `DebugMode` for live executions. The lock must be held to query or change the cluster's paused steps."""
 
     def __init__(self, editor: EditorConnection, defaults: AdapterDefaults) -> None:
         self._editor, self._defaults = editor, defaults
@@ -63,11 +63,11 @@ class AttachMode:
         self._ids = count(1)
         self._threads: dict[int, PausedStepThread] = {}
         self._frames, self._presenter = IdRegistry[tuple[int, LiveFrame]]("frame"), VariablePresenter()
-        self._problems: dict[BreakpointSpec, str] = {}  # of conditions, as they were told
+        self._problems: dict[BreakpointSpec, str] = {}  # condition errors already reported
         self._is_configured = False
 
     async def start(self, request: DapRequest) -> None:
-        """See Mode."""
+        """Connect to the cluster and start polling its breakpoints."""
         config = self._defaults.configuration(request, a.AttachArguments)
         if not config.workflow:
             raise DapRequestError("attach: give `workflow`, the file in which you set breakpoints")
@@ -98,7 +98,6 @@ class AttachMode:
         self._editor.event("initialized")
 
     def handler(self, command: str) -> Handler | None:
-        """See Mode."""
         handlers: dict[str, Handler] = {
             "setBreakpoints": self._set_breakpoints,
             "setExceptionBreakpoints": self._set_filters,
@@ -115,10 +114,10 @@ class AttachMode:
         return self._move if is_move else handlers.get(command)
 
     def interrupt(self) -> None:
-        """See Mode. Only breakpoints stop a live execution."""
+        """Do nothing: only breakpoints can pause a live execution."""
 
     async def close(self) -> None:
-        """See Mode."""
+        """Stop polling and remove the session's breakpoints from the cluster."""
         if self._watch_task is not None:
             self._watch_task.cancel()
             await asyncio.wait([self._watch_task])
@@ -179,7 +178,7 @@ class AttachMode:
         request.succeed()
 
     async def _watch(self) -> None:
-        """The threads stay while the cluster does not answer: what is held is durable."""
+        """Poll the cluster. Threads remain while it is unreachable, because paused steps are durable."""
         failure = ""
         while True:
             await asyncio.sleep(POLL_INTERVAL_S)
@@ -225,7 +224,7 @@ class AttachMode:
         for each, by in held.items():
             id, paused = next(self._ids), PausedStepThread(self._client, each, self._workflow_id)
             hit = [entry.id for entry in self._breakpoints if entry.spec in by]
-            has_other_threads = bool(self._threads)  # somebody may be looking at another
+            has_other_threads = bool(self._threads)  # the user may be inspecting another thread
             self._threads[id] = paused
             self._editor.event("thread", reason="started", threadId=id)
             body = stopped_event_body(
@@ -320,7 +319,7 @@ class AttachMode:
                 self._editor.write_console(f"warning: {warning}", "important")
 
     async def _continue(self, request: DapRequest) -> None:
-        """An input that the cluster refuses is dropped, and the step stays held."""
+        """Resume a step. If the cluster rejects an edited input, the edit is dropped and the step stays paused."""
         assert self._client is not None
         thread = request.arguments(a.ThreadArguments).thread_id
         async with self._lock:

@@ -1,4 +1,4 @@
-"""What the console of an editor is told of a replay."""
+"""Writes messages about a replay to the editor's console."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _REQUEST_KINDS: Final = ("asks_otherwise", "asks_anew")
 
 
 def report_start(editor: EditorConnection, launcher: ReplayLauncher, replay: DebuggedReplay) -> None:
-    """What is stepped through."""
+    """Describe the execution that is being debugged, and how it is replayed."""
     bundle, workflow = launcher.bundle, replay.workflow_of(launcher.bundle.id)
     what = f"execution {bundle.id}{f' of {workflow}' if workflow else ''}"
     if bundle.edited:
@@ -57,7 +57,7 @@ def report_start(editor: EditorConnection, launcher: ReplayLauncher, replay: Deb
 def report_verdict(
     editor: EditorConnection, replay: DebuggedReplay, where: Callable[[ReplayDifference], Message]
 ) -> None:
-    """Where it leaves the record, each with its line."""
+    """List the replay's differences from the recording, each with its source line."""
     verdict = replay.verdict
     if verdict is None:
         return
@@ -71,7 +71,7 @@ def report_verdict(
 
 
 def difference_text(difference: ReplayDifference, replay: DebuggedReplay) -> str:
-    """`charge, which would ask otherwise: body.amount 12 → 9.6`."""
+    """Describe a difference on one line: the step, the kind of difference and the changed fields."""
     step, root = format_step(difference.step, difference.path), replay.reader.bundle.id
     of = "" if difference.execution == root else f" of {difference.workflow_id or 'a child'}"
     details = [*filter(None, [difference.text]), *map(_field_text, difference.fields)]

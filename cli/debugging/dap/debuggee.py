@@ -1,6 +1,7 @@
-"""One Python function at one stop of a replay, under debugpy. This runs in a process without a network.
+"""Runs one Python function at one stop of a replay under debugpy, in a process without network access.
 
-debugpy's server speaks the protocol itself. It gets a Unix socket where it would connect to a port, so none is opened.
+The debugpy server speaks the protocol itself. It is given a Unix socket instead of a TCP connection, so no port is
+opened.
 """
 
 from __future__ import annotations
@@ -40,12 +41,12 @@ from node.worker.python_steps.user_steps import current_attempt
 from thaiyyal.step_types import registered
 
 connect_s_max: Final = 60.0
-"""For the editor to begin the session of the function."""
-_LINK: Final = "[link]"  # only a node makes real ones
+"""How long the editor has to start the function's debug session."""
+_LINK: Final = "[link]"  # only a node can sign links
 
 
 class FunctionEntryPoint(Struct, frozen=True):
-    """Where a function begins, or why nobody can step into it."""
+    """The first line of a function, or the reason why it cannot be stepped into."""
 
     file: str = ""
     line: int = 0
@@ -53,7 +54,7 @@ class FunctionEntryPoint(Struct, frozen=True):
 
 
 class DebuggeeCall(Struct, frozen=True):
-    """`bundle`: with the recording that is stepped through; `listener`: a descriptor of this process."""
+    """A function call to debug. `bundle` holds the recording, and `listener` is a file descriptor of this process."""
 
     bundle: DebugBundle
     overlay: ReplayOverlay
@@ -62,19 +63,19 @@ class DebuggeeCall(Struct, frozen=True):
 
 
 class DebuggeeResult(Struct, frozen=True):
-    """What the function has given, encoded; or what has become of it."""
+    """The function's encoded result, or the reason why there is none."""
 
     value: bytes | None = None
     problem: str = ""
 
 
 def find(argument: bytes, step_types: Mapping[str, StepType]) -> bytes:
-    """The `Entry` of the step type of this name."""
+    """Return the encoded `FunctionEntryPoint` of the step type that `argument` names."""
     return msgspec.msgpack.encode(_entry(argument.decode()))
 
 
 def run(argument: bytes, step_types: Mapping[str, StepType]) -> bytes:
-    """The `Outcome` of a `Call`. The function begins when the editor has set its breakpoints."""
+    """Run a `DebuggeeCall` once the editor has set its breakpoints, and return the encoded `DebuggeeResult`."""
     try:
         outcome = DebuggeeResult(
             codec.encode(_call_function(msgspec.msgpack.decode(argument, type=DebuggeeCall), step_types))
@@ -94,7 +95,7 @@ class _NoEditor(Exception):
 
 class _Attempt(ReplayAttempt):
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
-        """To the editor's console, as what it prints."""
+        """Write a log line to the editor's console, like printed output."""
         sys.stdout.write(text + "".join(f"  {name}={value}" for name, value in fields.items()) + "\n")
 
 
@@ -117,7 +118,8 @@ def _entry(name: str) -> FunctionEntryPoint:
     if code is None or not os.path.isfile(code.co_filename):
         return FunctionEntryPoint(problem="its function is in no file of Python")
     instructions = iter(dis.get_instructions(code))
-    next(each for each in instructions if each.opname == "RESUME")  # what comes before has the line of `def`
+    # earlier instructions belong to the `def` line
+    next(each for each in instructions if each.opname == "RESUME")
     lines = (each.positions.lineno for each in instructions if each.positions is not None)
     return FunctionEntryPoint(
         os.path.abspath(code.co_filename), next(filter(None, lines), code.co_firstlineno)
@@ -154,7 +156,8 @@ def _call_function(call: DebuggeeCall, step_types: Mapping[str, StepType]) -> An
 
 
 def _wait_for_editor(descriptor: int) -> None:
-    os.environ["PYDEVD_DISABLE_FILE_VALIDATION"] = "1"  # it warns of frozen modules, which no step is in
+    # it warns about frozen modules, which contain no steps
+    os.environ["PYDEVD_DISABLE_FILE_VALIDATION"] = "1"
     debugpy = import_module("debugpy")
     import_module("debugpy.server")
     with socket.socket(fileno=descriptor) as listener:
@@ -172,7 +175,7 @@ def _wait_for_editor(descriptor: int) -> None:
 
 
 def _patch_evaluation(module: Any) -> None:
-    """debugpy leaves one unanswered that ends with no `Exception`, as a denied connection does, and `exit()`."""
+    """Make debugpy respond to evaluations that raise a `BaseException`, such as `exit()` or a blocked connection."""
     evaluate = module.evaluate_expression
 
     def patched(debugger: Any, frame: Any, expression: str, is_exec: bool) -> Any:
@@ -182,7 +185,7 @@ def _patch_evaluation(module: Any) -> None:
             raise
         except BaseException as error:
             failure = RuntimeError(f"{type(error).__name__}: {error}")
-        if is_exec:  # of a statement it catches the error, of an expression it expects one back
+        if is_exec:  # debugpy catches a statement's error, but expects an expression's to be returned
             raise failure
         return module.ExceptionOnEvaluate(failure, RuntimeError, None)
 

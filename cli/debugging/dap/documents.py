@@ -1,4 +1,4 @@
-"""The texts in which steps are shown: files of workflows, and recorded definitions that the adapter serves."""
+"""The documents in which steps are shown: workflow files, and recorded definitions that the adapter serves."""
 
 from __future__ import annotations
 
@@ -20,46 +20,46 @@ PYTHON_SUFFIXES = (".py", ".pyw")
 
 
 class WorkflowDocument:
-    """One text, as it was read."""
+    """The text of one workflow at the time it was read."""
 
     def __init__(self, source: WorkflowSource, dap_source: Message) -> None:
         self.source = source
         self.dap_source = dap_source
-        """As the protocol's `Source`."""
+        """The document as a DAP source object."""
         self.lines = StepLines(source)
         id = field_of(source.value, "workflow_id")
         self.workflow_id = id if isinstance(id, str) else ""
 
     def location(self, editor: EditorConnection, step: str) -> Message:
-        """`source`, `line` and `column` of a step; of no step: the last line. Without a source for one it lacks."""
+        """Return a step's `source`, `line` and `column`. "" means the last line. An unknown step has no source."""
         place = self.lines.place_of(step) if step else self.lines.end
         return no_location() if place is None else {"source": self.dap_source, **editor.position(place)}
 
     def step_of(self, editor: EditorConnection, requested: SourceBreakpoint) -> str:
-        """That which was clicked. Raises Refused."""
+        """Return the step at a breakpoint's position. Raises `DapRequestError`."""
         step = self.lines.step_at(*editor.to_one_based(requested.line, requested.column))
         if step is None:
             raise DapRequestError("there is no step in this line: click beside one of `nodes`")
         return step
 
     def position(self, editor: EditorConnection, step: str) -> dict[str, int]:
-        """Of a step that it has."""
+        """Return the editor position of a step in this document."""
         return editor.position(self.lines.place_of(step) or TextPosition(1, 1))
 
 
 def no_location() -> Message:
-    """Of a frame without a source."""
+    """Return the location of a frame that has no source."""
     return {"line": 0, "column": 0}
 
 
 def from_file(editor: EditorConnection, path: Path) -> WorkflowDocument:
-    """Raises Refused, and click.ClickException with the place of what is wrong."""
+    """Read a workflow file. Raises `DapRequestError`, or `click.ClickException` with the position of an error."""
     require_regular_file(path)
     return WorkflowDocument(read_workflow_file(str(path)), editor.source(path))
 
 
 def require_regular_file(path: Path) -> None:
-    """A pipe or a device would be read for ever. Raises Refused."""
+    """Raise `DapRequestError` unless the path is a regular file. Reading a pipe or device might never end."""
     if not os.path.isfile(path):
         raise DapRequestError(
             f"{path}: {'that is no file' if os.path.exists(path) else 'there is no such file'}"
@@ -67,7 +67,7 @@ def require_regular_file(path: Path) -> None:
 
 
 def from_payload(payload: bytes, name: str, reference: int) -> WorkflowDocument | None:
-    """A recorded definition, a field a line. None: it is not kept any more."""
+    """Format a recorded definition with one field per line. Return None if it is no longer stored."""
     try:
         source = read_source(msgspec.json.format(payload, indent=2).decode() + "\n", "json")
     except (msgspec.DecodeError, UnicodeDecodeError, SourceInvalid):

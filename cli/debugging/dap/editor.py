@@ -1,4 +1,4 @@
-"""The other side of a session: what is sent to it, what it asks, and how it counts lines and names files."""
+"""The connection to the editor: its messages, and its conventions for line numbers and file names."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ T = TypeVar("T")
 
 
 class DapRequestError(Exception):
-    """A request cannot be done. The text is for the person at the editor."""
+    """Raised when a request cannot be fulfilled. The message is shown to the user."""
 
 
 class EditorConnection:
-    """Owns the stream to it, and the numbers of what is sent."""
+    """Owns the output stream to the editor and the sequence numbers of sent messages."""
 
     def __init__(self, stream: IO[bytes]) -> None:
         self.capabilities = InitializeArguments()
-        """Of itself."""
+        """The arguments of the editor's `initialize` request."""
         self._stream = stream
         self._seq = 0
         self._pending: dict[int, asyncio.Future[Message]] = {}
 
     def send(self, message: Message) -> None:
-        """To one that is gone nothing is sent: the end of its input ends the session."""
+        """Send a message. Write errors are ignored, because the session ends when the editor's input does."""
         self._seq += 1
         try:
             self._stream.write(encode_message({**message, "seq": self._seq}))
@@ -43,16 +43,16 @@ class EditorConnection:
             pass
 
     def event(self, name: str, /, **body: Any) -> None:
-        """With these fields."""
+        """Send an event with the given body."""
         self.send({"type": "event", "event": name, "body": body})
 
     def write_console(self, text: str, category: str = "console", **where: Any) -> None:
-        """Lines for its console, which would follow the escapes of a terminal."""
+        """Write lines to the debug console, escaping the terminal control codes that it would interpret."""
         lines = "".join(f"{escape_unprintable(line.expandtabs())}\n" for line in text.splitlines())
         self.event("output", category=category, output=lines, **where)
 
     def print(self, text: str) -> None:
-        """What a function has printed, in whatever pieces."""
+        """Forward a function's printed output, which may end in the middle of a line."""
         lines = text.replace("\r\n", "\n").split("\n")
         self.event(
             "output",
@@ -61,7 +61,7 @@ class EditorConnection:
         )
 
     async def request(self, command: str, arguments: Message) -> Message:
-        """Its response to a request of ours."""
+        """Send a request to the editor and return its response."""
         self.send({"type": "request", "command": command, "arguments": arguments})
         seq = self._seq
         self._pending[seq] = asyncio.get_running_loop().create_future()
@@ -71,20 +71,20 @@ class EditorConnection:
             del self._pending[seq]
 
     def take_response(self, message: Message) -> None:
-        """One that nobody waits for is dropped."""
+        """Deliver a response to its waiting request, or drop it if there is none."""
         seq = message.get("request_seq")
         if type(seq) is int and seq in self._pending and not self._pending[seq].done():
             self._pending[seq].set_result(message)
 
     def to_one_based(self, line: int, column: int | None) -> tuple[int, int | None]:
-        """Its own, from 1."""
+        """Convert the editor's line and column to 1-based numbers."""
         capabilities = self.capabilities
         return line + (not capabilities.lines_start_at1), None if column is None else column + (
             not capabilities.columns_start_at1
         )
 
     def position(self, place: TextPosition) -> dict[str, int]:
-        """As it counts."""
+        """Convert a position to the editor's numbering."""
         capabilities = self.capabilities
         return {
             "line": place.line - (not capabilities.lines_start_at1),
@@ -92,7 +92,7 @@ class EditorConnection:
         }
 
     def source(self, path: Path) -> Message:
-        """A file as it names them."""
+        """Return a file's DAP source object, in the editor's path format."""
         return {
             "name": path.name,
             "path": path.as_uri() if self.capabilities.path_format == "uri" else str(path),
@@ -100,7 +100,7 @@ class EditorConnection:
 
 
 def path_of(text: str, folder: str = "") -> Path:
-    """Of a path or a `file:` URI; absolute, with its links as they are. Raises Refused."""
+    """Return the absolute path for a path or `file:` URI, without resolving symlinks. Raises `DapRequestError`."""
     if text.startswith("file:"):
         try:
             text = unquote(urlsplit(text).path, errors="surrogateescape")
@@ -116,12 +116,12 @@ def path_of(text: str, folder: str = "") -> Path:
 
 
 def is_same_file(one: Path, other: Path) -> bool:
-    """Also by a link."""
+    """Return whether two paths refer to the same file, following symlinks."""
     return os.path.realpath(one) == os.path.realpath(other)
 
 
 class DapRequest:
-    """It gets one response: a second is dropped."""
+    """A request from the editor. It gets one response, and any further response is dropped."""
 
     def __init__(self, editor: EditorConnection, message: Message) -> None:
         self.command: str = message["command"]
@@ -131,18 +131,18 @@ class DapRequest:
         self._has_responded = False
 
     def arguments(self, kind: type[T]) -> T:
-        """Raises Refused."""
+        """Parse the arguments. Raises `DapRequestError`."""
         try:
             return msgspec.convert(self.raw_arguments, kind)
         except (msgspec.ValidationError, UnicodeError) as error:
             raise DapRequestError(f"{self.command}: {str(error).replace('`$.', '`')}") from None
 
     def succeed(self, **body: Any) -> None:
-        """It is done. Events that follow from it are sent afterwards."""
+        """Send a success response. Events that result from the request must be sent after it."""
         self.respond({"success": True, "body": body})
 
     def fail(self, why: str) -> None:
-        """It is not done. If it was answered, the console is told."""
+        """Send an error response. If a response was already sent, write the error to the console."""
         if self._has_responded:
             self._editor.write_console(f"{self.command}: {why}", "stderr")
         why = "\n".join(map(escape_unprintable, why.splitlines()))
@@ -151,7 +151,7 @@ class DapRequest:
         self.respond({"success": False, "message": why, "body": {"error": error}})
 
     def respond(self, fields: Message) -> None:
-        """With these, as they are."""
+        """Send a response with exactly these fields."""
         if not self._has_responded:
             self._has_responded = True
             self._editor.send(
@@ -163,21 +163,21 @@ Handler = Callable[[DapRequest], Awaitable[None]]
 
 
 class DebugMode(Protocol):
-    """What a session is after its `launch` or `attach`. Its handlers answer their requests, or raise."""
+    """The behaviour of a session after `launch` or `attach`. Each handler responds to its request or raises."""
 
     async def start(self, request: DapRequest) -> None:
-        """That request. Raises Refused."""
+        """Handle the `launch` or `attach` request. Raises `DapRequestError`."""
 
     def handler(self, command: str) -> Handler | None:
-        """None: it does not do that."""
+        """Return the handler for a command, or None if it is not supported."""
 
     def interrupt(self) -> None:
-        """A `pause` has come, and waits for its turn."""
+        """Notify the mode that a `pause` request is queued."""
 
     async def close(self) -> None:
-        """Leaves nothing behind. Also where `begin` has failed."""
+        """Release all resources. This is also called if `start` failed."""
 
 
 def stopped_event_body(reason: str, thread: int, description: str, **more: Any) -> Mapping[str, Any]:
-    """The body of that event."""
+    """Return the body of a `stopped_event_body` event."""
     return {"reason": reason, "threadId": thread, "description": escape_unprintable(description), **more}

@@ -1,4 +1,4 @@
-"""What an editor is told of an error."""
+"""Converts errors to messages for the editor."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from thaiyyal.errors import ApiError, ClientError, Unreachable, Untrusted, Waits
 
 
 def describe_error(error: Exception) -> str:
-    """A fault of ours leaves its traceback on standard error, and the session goes on."""
+    """Return the message for an error. An internal error prints its traceback to stderr, and the session continues."""
     match error:
         case DapRequestError() | click.ClickException() | CaUnreadable():
             return str(error)

@@ -18,25 +18,25 @@ _FIELD: Final = b"content-"
 
 
 class DapStreamCorrupt(Exception):
-    """Where the next message begins cannot be told: the stream is of no more use."""
+    """Raised when the start of the next message cannot be found. The stream is then unusable."""
 
 
 class DapMessageInvalid(Exception):
-    """One message is no JSON object. The next one can be read."""
+    """Raised when one message is not a JSON object. The next message can still be read."""
 
 
 ReadResult = Message | DapMessageInvalid | DapStreamCorrupt | None
-"""None: the stream has ended."""
+"""A message, a read error, or None at the end of the stream."""
 
 
 def encode_message(message: Message) -> bytes:
-    """As it is written."""
+    """Return a message with its header, ready to be written."""
     content = json.dumps(message, separators=(",", ":")).encode()
     return b"Content-Length: %d\r\n\r\n%b" % (len(content), content)
 
 
 def read_message(stream: IO[bytes]) -> Message | None:
-    """The next one; None at the end. Blocks. Raises Garbled, Unreadable."""
+    """Block for the next message, or return None at the end. Raises `DapStreamCorrupt` or `DapMessageInvalid`."""
     length = _read_header(stream)
     if length is None:
         return None
@@ -53,8 +53,10 @@ def read_message(stream: IO[bytes]) -> Message | None:
 
 
 def listen(stream: IO[bytes], on_result: Callable[[ReadResult], None]) -> None:
-    """Reads in a thread, since a stream may be a file. `take` is called on the running loop, with one arrival after the
-    other; the last is None or Garbled."""
+    """Read messages in a thread, because the stream may be a file.
+
+    `on_result` is called on the running loop with one result at a time. The last is None or `DapStreamCorrupt`.
+    """
     loop, taken = asyncio.get_running_loop(), threading.Semaphore(0)
 
     def hand_over(result: ReadResult) -> None:
@@ -85,7 +87,7 @@ def _read_result(stream: IO[bytes]) -> ReadResult:
 
 
 def _read_header(stream: IO[bytes]) -> int | None:
-    """Byte by byte: what is no header is refused at once, not when a line has ended."""
+    """Return the content length. The header is read byte by byte, so invalid input is rejected immediately."""
     line, length = b"", None
     for _ in range(header_bytes_max):
         byte = stream.read(1)

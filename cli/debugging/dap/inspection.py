@@ -1,4 +1,4 @@
-"""What an editor asks of a replay that stands still: threads, frames, variables, expressions, texts."""
+"""Handles the editor's requests about a stopped replay: threads, frames, variables, expressions and sources."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from node.language.values import Value
 
 
 class ReplayFrame(NamedTuple):
-    """A stop, and the innermost one of its thread."""
+    """A stack frame: its stop, and the innermost stop of its thread."""
 
     stop: StopKey
     top: StopKey
 
 
 class ReplayInspection:
-    """Owns the place, and the ids that the editor has been given. These outlast a change of a variable."""
+    """Owns the current stop and the IDs given to the editor. The IDs stay valid when a variable is changed."""
 
     def __init__(
         self, editor: EditorConnection, breakpoints: ReplayBreakpoints, replay: DebuggedReplay
@@ -45,7 +45,7 @@ class ReplayInspection:
         self._reported_threads: set[int] = {self._lanes.id_for(())}
 
     def move_to(self, stop: DebugStop) -> int:
-        """Tells of the threads that have begun and ended. Returns that of the stop."""
+        """Move to a stop, report the threads that started or ended, and return the stop's thread ID."""
         self.current = stop
         now = {self._lanes.id_for(lane) for lane in self.replay.navigator.threads(stop)}
         for reason, ids in (
@@ -58,33 +58,33 @@ class ReplayInspection:
         return self._lanes.id_for(stop.lane)
 
     def invalidate_references(self) -> None:
-        """Frames and variables of the place mean nothing any more."""
+        """Invalidate the frame and variable IDs of the current stop."""
         self._frames.clear()
         self.presenter.paths.clear()
 
     def stop_of(self, thread: int) -> DebugStop:
-        """That which a thread has before it. Raises Refused."""
+        """Return the next stop of a thread. Raises `DapRequestError`."""
         found = self.replay.navigator.threads(self.current).get(self._lanes.lookup(thread))
         if found is None:
             raise DapRequestError(f"thread {thread} is not there at this place")
         return found
 
     def frame(self, id: int) -> tuple[DebugStop, DebugStop]:
-        """As a `Frame` has them. Raises Refused."""
+        """Return a frame's stop and the innermost stop of its thread. Raises `DapRequestError`."""
         stop, top = map(self.replay.navigator.find, self._frames.lookup(id))
         if stop is None or top is None:
             raise DapRequestError("the replay does not come to this step any more")
         return stop, top
 
     def inspector(self, frame: int) -> StopInspector:
-        """Another thread sees nothing that is yet to come."""
+        """Return a frame's inspector. Other threads do not see results from after the current stop."""
         stop = self.frame(frame)[0]
         is_later = stop.index > self.current.index and stop.execution == self.current.execution
         is_in_step = is_later and stop.position.round is self.current.position.round
         return self.replay.inspector(stop, self.current.order if is_in_step else None)
 
     def value(self, variable: VariablePath) -> Value:
-        """Raises Refused, ExpressionInvalid."""
+        """Return a variable's value. Raises `DapRequestError` or `ExpressionInvalid`."""
         inspector = self.inspector(variable.frame)
         if variable.scope == RESULT_SCOPE:
             return value_at_path(
@@ -93,7 +93,7 @@ class ReplayInspection:
         return value_at_path(_scopes(inspector).get(variable.scope, {}), variable.parts)
 
     async def threads(self, request: DapRequest) -> None:
-        """A branch is called after its first step."""
+        """List the threads. A branch is named after its first step."""
         main = self.replay.workflow_of(self.replay.reader.bundle.id) or "workflow"
         request.succeed(
             threads=[
@@ -106,7 +106,7 @@ class ReplayInspection:
         )
 
     async def stack_trace(self, request: DapRequest) -> None:
-        """The step, and the loops and parents around it."""
+        """List the frames of a step, its enclosing loops and its parents."""
         arguments = request.arguments(a.StackTraceArguments)
         stops = self.stop_of(arguments.thread_id).frames()
         frames = [
@@ -122,18 +122,18 @@ class ReplayInspection:
         )
 
     async def scopes(self, request: DapRequest) -> None:
-        """What the step gets; results; inputs; variables."""
+        """List the scopes: the step's own values, results, inputs and variables."""
         frame = request.arguments(a.FrameArguments).frame_id
         request.succeed(scopes=self.presenter.scopes(frame, _scopes(self.inspector(frame))))
 
     async def variables(self, request: DapRequest) -> None:
-        """One page."""
+        """List one page of variables."""
         arguments = request.arguments(a.VariablesArguments)
         variable = self.presenter.paths.lookup(arguments.variables_reference)
         request.succeed(variables=self.presenter.page(variable, self.value(variable), arguments))
 
     async def evaluate(self, request: DapRequest) -> None:
-        """An expression of the language, as the step of the frame would."""
+        """Evaluate a workflow expression as the frame's step would."""
         arguments = request.arguments(a.EvaluateArguments)
         frame = arguments.frame_id or self._frames.id_for(ReplayFrame(self.current.key, self.current.key))
         value = self.value(VariablePath(frame, RESULT_SCOPE, (arguments.expression,)))
@@ -142,7 +142,7 @@ class ReplayInspection:
         )
 
     async def source(self, request: DapRequest) -> None:
-        """A recorded definition."""
+        """Send the text of a recorded definition."""
         arguments = request.arguments(a.SourceArguments)
         reference = (
             arguments.source.source_reference if arguments.source else 0
@@ -150,7 +150,7 @@ class ReplayInspection:
         request.succeed(content=self._breakpoints.served(reference).source.text, mimeType="application/json")
 
     async def exception_info(self, request: DapRequest) -> None:
-        """Of a step that has failed."""
+        """Describe the error of a failed step."""
         stop = self.stop_of(request.arguments(a.ThreadArguments).thread_id)
         if stop.kind != "failed":
             raise DapRequestError("no step has failed here")
@@ -172,7 +172,7 @@ class ReplayInspection:
 
 
 def failure_text(stop: DebugStop) -> str:
-    """Without the error."""
+    """Return a summary of a failure, without its error message."""
     if stop.ends_replay:
         return f"the branch ends at {format_step(stop.step, stop.position.path)}"
     return f"{format_step(stop.step, stop.position.path)} has failed{'' if stop.is_final else ', and is tried again'}"

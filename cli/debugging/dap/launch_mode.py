@@ -1,6 +1,6 @@
-"""A session of `launch`: a replay, gone through forwards and backwards.
+"""The `launch` mode: steps forwards and backwards through a replay.
 
-The replay has run to its end before the first stop, so moving runs nothing. A changed variable replays it again.
+The replay runs to its end before the first stop, so stepping runs no code. Changing a variable replays it again.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ from node.features.debugging.replay.verdicts import ReplayDifference
 from node.language import codec
 
 overrides_max: Final = 1000
-"""Variables that are changed in one replay."""
+"""The most variables that can be changed in one replay."""
 _STOPS_PER_BATCH: Final = 200
-_YIELD_S: Final = 0.001  # after these, for the thread that reads a `pause` or the editor's end
+_YIELD_S: Final = 0.001  # after each batch, so the reader thread can deliver a pause or disconnect
 
 
 class LaunchMode:
-    """A `Mode`."""
+    """A `DebugMode` that steps through a replay."""
 
     def __init__(self, editor: EditorConnection, defaults: AdapterDefaults) -> None:
         self._editor, self._defaults = editor, defaults
@@ -51,13 +51,11 @@ class LaunchMode:
         self._filters: set[str] = set()
         self._launcher: ReplayLauncher | None = None
         self._differences: dict[DebugStop, str] = {}
-        self._function_task: asyncio.Task[None] | None = (
-            None  # that is stepped through in a session of its own
-        )
+        self._function_task: asyncio.Task[None] | None = None  # a function being debugged in a child session
         self._is_paused = self._has_started = False
 
     async def start(self, request: DapRequest) -> None:
-        """See Mode."""
+        """Load the bundle and replay it."""
         replay = await self._open(self._defaults.configuration(request, a.LaunchArguments))
         self._inspection = ReplayInspection(self._editor, self._breakpoints, replay)
         self._show_replay(replay)
@@ -65,7 +63,6 @@ class LaunchMode:
         self._editor.event("initialized")
 
     def handler(self, command: str) -> Handler | None:
-        """See Mode."""
         handlers: dict[str, Handler] = {
             "setBreakpoints": self._set_breakpoints,
             "setExceptionBreakpoints": self._set_filters,
@@ -90,11 +87,11 @@ class LaunchMode:
         return handlers.get(command)
 
     def interrupt(self) -> None:
-        """See Mode."""
+        """Make the current run stop after its next batch of stops."""
         self._is_paused = True
 
     async def close(self) -> None:
-        """See Mode."""
+        """Stop the debugged function and the replay process."""
         await self._end_function()
         if self._launcher is not None:
             self._launcher.close()
@@ -102,7 +99,7 @@ class LaunchMode:
     # ---- replays
 
     async def _open(self, config: a.LaunchArguments) -> DebuggedReplay:
-        """What was open stays so if this fails."""
+        """Replay a configuration. If this fails, the previous replay stays open."""
         packed, bundle = await load_bundle(config, lambda: self._defaults.client(config))
         launcher = ReplayLauncher(self._editor, config, packed, bundle)
         try:
@@ -174,7 +171,7 @@ class LaunchMode:
         )
         self._show_replay(replay)
         same = replay.navigator.find(inspection.current.key)
-        if same is None:  # as a try that is not needed any more
+        if same is None:  # for example, a retry that is no longer needed
             found = replay.navigator.first_attempt(
                 *inspection.current.key[:3]
             ) or replay.navigator.first_attempt(*stop.key[:3])
@@ -191,7 +188,7 @@ class LaunchMode:
             raise DapRequestError(
                 "a bundle with stand-ins is not replayed, so nothing can be changed: export it with values"
             )
-        # A result that the function has given under the debugger is of the values before this change.
+        # Drop any result that the function returned under the debugger, because it is based on the old values.
         others = [
             each
             for each in replay.overlay.overrides
@@ -212,7 +209,7 @@ class LaunchMode:
         request.succeed()
 
     def _stops_at(self, stop: DebugStop) -> bool:
-        """If a breakpoint or a filter says so, it has stopped there."""
+        """Stop here if a breakpoint or filter matches, and return whether it did."""
         if stop.kind == "failed":
             if not self._filters.isdisjoint(("failed", "tries") if stop.is_final else ("tries",)):
                 self._stop(stop, "exception", failure_text(stop), text=stop.error)
@@ -228,13 +225,13 @@ class LaunchMode:
         return False
 
     def _condition_is_true(self, entry: ReplayBreakpoint, stop: DebugStop) -> bool:
-        """As in a cluster, a condition that gives neither true nor false holds nothing."""
+        """Evaluate a breakpoint's condition. As in a cluster, an error or a non-boolean value counts as false."""
         if entry.condition is None:
             return True
         try:
             value = self._inspection.replay.inspector(stop).value(entry.condition)
             problem = "" if type(value) is bool else f"it gives {preview(value)}, not true or false"
-        except Exception as error:  # of the expression, or of a recording that makes no sense
+        except Exception as error:  # a bad expression or an inconsistent recording
             value, problem = False, describe_error(error)
         if problem and not entry.has_reported_error:
             entry.has_reported_error = True
@@ -253,7 +250,7 @@ class LaunchMode:
         )
         self._editor.event("stopped", **body)
 
-    # ---- moving
+    # ---- stepping
 
     async def _configured(self, request: DapRequest) -> None:
         request.succeed()
@@ -271,7 +268,7 @@ class LaunchMode:
             await self._run_from(0)
 
     async def _run_through(self, indexes: range, ignored: DebugStop | None = None) -> bool:
-        """False: it has stopped on the way."""
+        """Run through these stops. Return False if a breakpoint, filter or pause stopped the run."""
         stops = self._inspection.replay.navigator.stops
         for count, index in enumerate(indexes, 1):
             if stops[index] is not ignored and self._stops_at(stops[index]):
@@ -344,7 +341,7 @@ class LaunchMode:
         self._function_task = asyncio.create_task(self._debug_function(stop), name="dap-step-in")
 
     async def _debug_function(self, stop: DebugStop) -> None:
-        """Behind a step that is no function, or into whose function nobody can step, as `next` would be."""
+        """Debug the step's function, then move past the step. Without a debuggable function, this acts like `next`."""
         from cli.debugging.dap.step_in import function_of, step_into
 
         replay, step = self._inspection.replay, format_step(stop.step, stop.position.path)
@@ -361,8 +358,10 @@ class LaunchMode:
         await self._run_to(stop, self._inspection.replay.navigator.over(stop))
 
     async def _take_result(self, stop: DebugStop, value: bytes) -> DebugStop:
-        """What the function has given under the debugger holds, as a variable may have been changed there. Returns
-        the same stop in the replay that counts from here on."""
+        """Adopt the result that the function returned under the debugger, where the user may have changed a variable.
+
+        Return the corresponding stop in the replay that is now current.
+        """
         replay, step = self._inspection.replay, format_step(stop.step, stop.position.path)
         self._editor.write_console(f"{step} gives {preview(codec.decode(value))}")
         outputs = {} if stop.position.run is None else stop.position.run.result.outputs
@@ -386,7 +385,7 @@ class LaunchMode:
         return same
 
     async def _end_function(self) -> bool:
-        """Whether one was under way."""
+        """Cancel the function that is being debugged, and return whether one was running."""
         function, self._function_task = self._function_task, None
         if function is None or function.done():
             return False

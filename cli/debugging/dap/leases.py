@@ -1,5 +1,7 @@
-"""Breakpoints of a cluster for as long as a session lives: short ones, extended again and again. So an editor that is
-killed, or has lost its network, holds nothing for long."""
+"""Maintains cluster breakpoints as short leases that are renewed while the session runs.
+
+An editor that is killed or loses its network therefore cannot pause executions for long.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +16,10 @@ from thaiyyal.api.debugging.breakpoints import BreakpointCalls, PausedStep
 from thaiyyal.errors import ApiError, ClientError, WaitsForAgreement
 
 lease_s_max: Final = 60.0
-"""That a breakpoint outlives its session. It is extended when a third of that is over."""
+"""How long a breakpoint can outlive its session. It is renewed after a third of this time."""
 removal_s_max: Final = 5.0
-"""For removing them at the end; what is left then ends by itself."""
-_DAY_S: Final = 86_400.0  # a cluster extends none beyond that
+"""The time allowed for removing the breakpoints on exit. Any that remain will expire."""
+_DAY_S: Final = 86_400.0  # the cluster's limit on a breakpoint's lifetime
 
 BreakpointSpec = tuple[str, str]
 """A step, and a condition or ""."""
@@ -25,7 +27,11 @@ BreakpointSpec = tuple[str, str]
 
 @dataclass(slots=True)
 class BreakpointLease:
-    """`id` is "" while the cluster has none, and `refusal` says why. `problem`: of its condition."""
+    """One leased breakpoint.
+
+    `id` is "" while it does not exist in the cluster, and `refusal` gives the reason. `problem` is its condition's
+    error.
+    """
 
     id: str = ""
     refusal: str = ""
@@ -36,18 +42,20 @@ class BreakpointLease:
 
 
 class BreakpointLeases:
-    """Of one workflow. One call at a time."""
+    """The leased breakpoints of one workflow. Calls must not overlap."""
 
     def __init__(
         self, calls: BreakpointCalls, workflow_id: str, most: int | None, monotonic: Callable[[], float]
     ) -> None:
         self.leases: dict[BreakpointSpec, BreakpointLease] = {}
         self._calls, self._workflow_id, self._most, self._monotonic = calls, workflow_id, most, monotonic
-        self._dropped: set[str] = set()  # and not yet removed
+        self._dropped: set[str] = set()  # no longer wanted, and not yet removed
 
     async def set_desired(self, desired: Collection[BreakpointSpec]) -> None:
-        """These, and no others. One that was refused is tried again. The new ones come first: nothing slips through
-        between two conditions."""
+        """Replace the set of breakpoints, retrying any that were rejected.
+
+        New ones are added before old ones are removed, so no execution slips through when a condition changes.
+        """
         self._dropped |= {lease.id for spec, lease in self.leases.items() if spec not in desired and lease.id}
         self.leases = {spec: self.leases.get(spec) or BreakpointLease() for spec in desired}
         failure = ""
@@ -63,7 +71,9 @@ class BreakpointLeases:
                 await self._remove_dropped()
 
     async def renew(self) -> dict[PausedStep, list[BreakpointSpec]]:
-        """Extends what is due, and adds what is lacking. Returns what is held, and by which. Raises ClientError."""
+        """Renew due leases and add missing ones. Return the paused steps with their breakpoints. Raises
+        `ClientError`.
+        """
         await self._remove_dropped()
         if all(lease.is_given_up for lease in self.leases.values()):
             return {}
@@ -89,7 +99,7 @@ class BreakpointLeases:
         return paused
 
     async def close(self) -> int:
-        """What they hold goes on. Returns how many are left to end by themselves."""
+        """Remove all breakpoints, which resumes their steps. Return how many could not be removed and must expire."""
         self._dropped |= {lease.id for lease in self.leases.values() if lease.id}
         self.leases = {}
         with contextlib.suppress(TimeoutError, ClientError):
@@ -116,7 +126,8 @@ class BreakpointLeases:
         except (ApiError, WaitsForAgreement) as error:
             if _is_transient(error):
                 raise
-            if not (isinstance(error, ApiError) and error.status == 404):  # else the next list tells why
+            # a 404 is handled after the next listing
+            if not (isinstance(error, ApiError) and error.status == 404):
                 self._dropped.add(lease.id)
                 lease.id, lease.refusal, lease.is_given_up = (
                     "",
@@ -130,7 +141,7 @@ class BreakpointLeases:
         for id in sorted(self._dropped):
             try:
                 await self._calls.remove(id)
-            except (ApiError, WaitsForAgreement) as error:  # it is gone, or ends by itself
+            except (ApiError, WaitsForAgreement) as error:  # it is gone, or will expire
                 if _is_transient(error):
                     raise
             self._dropped.discard(id)

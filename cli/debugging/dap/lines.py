@@ -1,4 +1,4 @@
-"""Which lines of a workflow's text are which step. Pure. Columns count units of UTF-16, as the protocol does."""
+"""Maps the lines of a workflow's text to its steps. Pure. Columns count UTF-16 units, as in the protocol."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _ASTRAL: Final = re.compile("[\U00010000-\U0010ffff]")
 
 
 class _Span(NamedTuple):
-    """Offsets: of a value, and of the name in front of it."""
+    """The offsets of a value and of the key before it."""
 
     key: str
     key_at: int
@@ -33,15 +33,17 @@ class _Step(NamedTuple):
 
 
 class StepLines:
-    """Of a text that `read_source` has read. A step stands at the line of its id, and has all from its first character
-    to its last."""
+    """The step positions in a text from `read_source`.
+
+    A step is shown at the line of its ID, and covers everything from its first character to its last.
+    """
 
     def __init__(self, source: WorkflowSource) -> None:
         text = source.text
         self._starts = [0, *(found.end() for found in re.finditer("\n", text))]
         self._astral = [found.start() for found in _ASTRAL.finditer(text)]
         self.end = TextPosition(self._place(len(text.rstrip())).line, 1)
-        """Its last line."""
+        """The position of the last line."""
         self._steps: list[_Step] = []
         steps = field_of(source.value, "nodes")
         spans = _json_step_spans(text) if source.positions is None else _yaml_step_spans(text)
@@ -53,11 +55,13 @@ class StepLines:
         self._places = {step.id: step.shown for step in reversed(self._steps)}
 
     def place_of(self, step: str) -> TextPosition | None:
-        """Where it is shown."""
+        """Return the position at which a step is shown."""
         return self._places.get(step)
 
     def step_at(self, line: int, column: int | None = None) -> str | None:
-        """That which a click means. Of several in a line: that of the column, else the first that begins there."""
+        """Return the step at a position. If a line has several, the column decides, or else the first that starts
+        there.
+        """
         found = [step for step in self._steps if step.start.line <= line <= step.last.line]
         if not found:
             return None
@@ -73,13 +77,13 @@ class StepLines:
 
 
 def field_of(value: Any, name: str) -> Any:
-    """As the loader finds it: in any case of letters, and the last of several."""
+    """Look up a field as the loader does: case-insensitively, and taking the last duplicate."""
     fields = value.items() if isinstance(value, dict) else ()
     return next((each for key, each in reversed(list(fields)) if key.lower() == name), None)
 
 
 def _json_step_spans(text: str) -> Iterator[_Span]:
-    """The steps, each with the offset of its id."""
+    """Yield the span of each step in JSON, with the offset of its ID."""
     nodes = _last(_child_spans(text, _skip_separators(text, 0)), "nodes")
     for step in () if nodes is None else _child_spans(text, nodes.start):
         id = _last(_child_spans(text, step.start), "id")
@@ -91,7 +95,7 @@ def _last(spans: Iterator[_Span], name: str) -> _Span | None:
 
 
 def _child_spans(text: str, offset: int) -> Iterator[_Span]:
-    """The members or the items of the value that begins there."""
+    """Yield the spans of the members or elements of the value at `offset`."""
     opening, offset = text[offset], _skip_separators(text, offset + 1)
     while opening in "{[" and text[offset] not in "}]":
         key, start = "", offset
@@ -109,10 +113,10 @@ def _skip_separators(text: str, offset: int) -> int:
 
 
 def _yaml_step_spans(text: str) -> Iterator[_Span]:
-    """As `_in_json`. A block ends with its last value, not where the next thing begins."""
+    """Yield the span of each step in YAML. A block ends with its last value, not at the next token."""
     import yaml
 
-    stack: list[list[Any]] = []  # of each open collection: whether it is a mapping, its count, its last key
+    stack: list[list[Any]] = []  # per open collection: is it a mapping, item count, last key
     start = key_at = end = 0
     for event in yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)):
         assert event.start_mark is not None

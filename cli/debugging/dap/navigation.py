@@ -1,4 +1,4 @@
-"""Where an editor's order leads, among the stops of a recording. Pure."""
+"""Finds the stop that each of the editor's stepping commands leads to. Pure."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from node.coordinator.replay.ledger import Path
 
 
 class StopNavigator:
-    """All stops, the end being the last. Steps pass over failures: only a filter stops at those."""
+    """Navigates a list of stops, the last of which is the end. Stepping skips failures: only filters stop there."""
 
     def __init__(self, stops: Sequence[DebugStop]) -> None:
         self.stops = stops
         self.ended_branches = {stop.key[:3] for stop in stops if stop.ends_replay}
-        """Execution, step and round of each branch that the recording has no answer for."""
+        """The execution, step and round of each branch that ended for lack of a recorded response."""
         self._keys = {stop.key: stop for stop in stops}
         self._lanes: dict[Lane, list[int]] = defaultdict(list)
         for stop in stops:
@@ -24,15 +24,15 @@ class StopNavigator:
                 self._lanes[stop.lane].append(stop.index)
 
     def find(self, key: StopKey) -> DebugStop | None:
-        """None: this replay does not come there."""
+        """Return the stop with this key, or None if this replay does not reach it."""
         return self._keys.get(key)
 
     def first_attempt(self, execution: str, step: str, path: Path) -> DebugStop | None:
-        """Of a step in a round."""
+        """Return the stop before a step's first attempt in a round."""
         return self._keys.get((execution, step, path, "before", 1))
 
     def threads(self, here: DebugStop) -> dict[Lane, DebugStop]:
-        """The lanes that are there, each with the stop that it has before it."""
+        """Return the active lanes, each with its next stop."""
         found = {}
         for lane, indexes in self._lanes.items():
             at = bisect_left(indexes, here.index)
@@ -41,23 +41,23 @@ class StopNavigator:
         return dict(sorted((found | {here.lane: here}).items()))
 
     def over(self, stop: DebugStop) -> DebugStop:
-        """The next step, not one within this."""
+        """Return the next step, skipping any nested in this one."""
         return self._nearest(stop, range(stop.index + 1, len(self.stops)), stop.depth) or stop
 
     def into(self, stop: DebugStop) -> DebugStop:
-        """The first step of its first round, or of its child; else as `over`."""
+        """Return the first step of this step's first round or child. If there is none, step over."""
         return self.stops[stop.index + 1] if stop.after > stop.index + 1 else self.over(stop)
 
     def out(self, stop: DebugStop) -> DebugStop:
-        """The step behind the loop or the child; from the root, the end."""
+        """Return the step after the enclosing loop or child, or the end if there is none."""
         return self.stops[-1] if stop.outer is None else self.over(stop.outer)
 
     def back(self, stop: DebugStop) -> DebugStop:
-        """The step before, not one within that."""
+        """Return the previous step, skipping any nested in it."""
         return self._nearest(stop, range(stop.index - 1, -1, -1), stop.depth) or stop
 
     def _nearest(self, stop: DebugStop, indexes: Iterable[int], depth: int) -> DebugStop | None:
-        """In its own lane; where that ends or begins, in any."""
+        """Return the nearest stop in the same lane, or in any lane if this one starts or ends here."""
         other = None
         for index in indexes:
             each = self.stops[index]

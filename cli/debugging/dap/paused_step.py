@@ -1,4 +1,4 @@
-"""One step that a cluster holds, as a thread: its frames and values, which are asked for when they are looked at."""
+"""Presents a step that is paused in a cluster as a thread. Frames and values are fetched on demand."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ frames_max: Final = 32
 
 
 class LiveFrame(NamedTuple):
-    """A frame: a step of an execution in a round."""
+    """A stack frame: one step of an execution in one round."""
 
     execution: str
     step: str
@@ -41,7 +41,7 @@ class LiveFrame(NamedTuple):
 
 
 class PausedStepThread:
-    """Owns the input that somebody has changed; the cluster gets it when the step is let go."""
+    """A paused step and its edited input. The edit is sent to the cluster when the step resumes."""
 
     def __init__(self, client: Client, held: PausedStep, workflow_id: str) -> None:
         self.held = held
@@ -58,19 +58,19 @@ class PausedStepThread:
         self._state: RunState | None = None
 
     async def frames(self) -> list[LiveFrame]:
-        """The step, and the loops and parents around it, as far as they can be read."""
+        """Return the frames of the step, its enclosing loops and its parents, as far as they are readable."""
         if not self._frames:
             frames = [self.top]
             try:
                 while len(frames) < frames_max and (outer := await self._outer_frame(frames[-1])) is not None:
                     frames.append(outer)
             except ApiError:
-                pass  # its variables say why
+                pass  # the error is shown when its variables are requested
             self._frames = frames
         return self._frames
 
     async def scopes(self, frame: LiveFrame) -> dict[str, Mapping[str, Value]]:
-        """As those of a replay. Raises what the client does."""
+        """Return the same scopes as in a replay. Raises client errors."""
         if frame not in self._scopes:
             snapshot = await self._state_at(frame)
             got = {} if snapshot.step_values is None else snapshot.step_values.got
@@ -93,7 +93,7 @@ class PausedStepThread:
         return scopes
 
     async def value(self, frame: LiveFrame, variable: VariablePath) -> Value:
-        """Raises Refused, and what the client does."""
+        """Return a variable's value. Raises `DapRequestError` or client errors."""
         if variable.scope != RESULT_SCOPE:
             return value_at_path((await self.scopes(frame)).get(variable.scope, {}), variable.parts)
         key = frame, str(variable.parts[0])
@@ -102,7 +102,7 @@ class PausedStepThread:
         return value_at_path(self._results[key], variable.parts[1:])
 
     async def evaluate(self, frame: LiveFrame, expression: str) -> Value:
-        """By the cluster; here, once the input is another than the cluster knows."""
+        """Evaluate an expression in the cluster, or locally once the input has been edited."""
         if frame != self.top or self.edited is None:
             snapshot = await self._state_at(frame)
             found = await self._client.evaluate(
@@ -116,7 +116,10 @@ class PausedStepThread:
         )
 
     async def edit_input(self, frame: LiveFrame, variable: VariablePath, text: str) -> Value:
-        """To JSON, or to what an expression gives; returns that. Raises Refused, and what the client does."""
+        """Set the input, or part of it, to JSON or to an expression's value, and return the new value.
+
+        Raises `DapRequestError` or client errors.
+        """
         if frame != self.top or variable.scope != STEP_SCOPE or variable.parts[0] != "input":
             raise DapRequestError("of a live execution only the `input` of the held step can be changed")
         given = parse_literal(text)
@@ -130,7 +133,7 @@ class PausedStepThread:
         return value
 
     async def _fetch_value(self, given: Any) -> Value:
-        """With the big values, which an answer only names."""
+        """Fetch the large values that a response only references."""
         return _value_of(await self._client.fetch(given))
 
     async def _fetch_run_state(self) -> RunState:
@@ -173,5 +176,5 @@ class PausedStepThread:
 
 
 def _value_of(given: Any) -> Value:
-    """Of what the client gives, which has files as bytes."""
+    """Convert a client value, in which files are bytes, to a workflow value."""
     return from_json(json.loads(files.to_json(given)))

@@ -1,7 +1,7 @@
-"""The session of a Python function. An adapter can only start sessions of its own type, so this one hands each message
-through to debugpy, in the process of `debuggee.py`.
+"""Relays the debug session of a Python function to debugpy, which runs in the process of `debuggee.py`.
 
-It stops at the function's first line by a breakpoint that the editor is not told of, and that is taken back there.
+The relay is needed because an adapter can only start sessions of its own type. It stops at the function's first line
+with a hidden breakpoint, which is removed when it is hit.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ from cli.debugging.dap.editor import (
 from cli.debugging.dap.framing import Message, ReadResult, encode_message, listen
 
 answer_s_max: Final = 60.0
-"""For debugpy to answer what the relay itself asks."""
+"""How long debugpy has to respond to the relay's own requests."""
 
 _HIDDEN_MODULES: Final = ("cli", "node", "thaiyyal", "asyncio", "runpy", "__main__")
-"""Modules around the function. Nobody has come to step through those."""
+"""The modules that call the function, which are excluded from stepping."""
 _UNSUPPORTED: Final = {"supportsStepBack": False, "supportsRestartRequest": False}
 _WORKFLOW_SUFFIXES: Final = (".json", ".yaml", ".yml")
 _DEBUGPY_FILTERS: Final = ("raised", "uncaught", "userUnhandled")
 
 
 class DebugpyRelay:
-    """A `Mode`. Owns the connection, and the numbers of what is sent there."""
+    """A `DebugMode` that owns the connection to debugpy and its sequence numbers."""
 
     def __init__(self, editor: EditorConnection) -> None:
         self._editor = editor
@@ -44,7 +44,7 @@ class DebugpyRelay:
         self._has_entered = self._has_ended = False
 
     async def start(self, request: DapRequest) -> None:
-        """See Mode."""
+        """Connect to the waiting function and initialize debugpy."""
         self._function = function = request.arguments(AttachToFunctionArguments).function
         try:
             self._socket.settimeout(answer_s_max)
@@ -68,7 +68,6 @@ class DebugpyRelay:
         self._editor.event("initialized")
 
     def handler(self, command: str) -> Handler | None:
-        """See Mode."""
         own = {
             "setBreakpoints": self._set_breakpoints,
             "setExceptionBreakpoints": self._set_filters,
@@ -77,10 +76,10 @@ class DebugpyRelay:
         return own.get(command, self._forward)
 
     def interrupt(self) -> None:
-        """See Mode. Nothing is in its way."""
+        """Do nothing: no handler blocks a `pause` request."""
 
     async def close(self) -> None:
-        """See Mode. The function goes on without a debugger."""
+        """Disconnect. The function continues without a debugger."""
         self._has_ended = True
         with contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
@@ -100,7 +99,7 @@ class DebugpyRelay:
         await self._forward(request)
 
     async def _set_filters(self, request: DapRequest) -> None:
-        """Editors may send those of the replay."""
+        """Forward only debugpy's exception filters, since editors may also send the replay's."""
         filters = request.raw_arguments.get("filters") if isinstance(request.raw_arguments, dict) else None
         request.raw_arguments = {
             "filters": [each for each in _DEBUGPY_FILTERS if isinstance(filters, list) and each in filters]
@@ -137,7 +136,7 @@ class DebugpyRelay:
         if self._has_ended:
             raise DapRequestError("the function has ended")
         self._seq += 1
-        with contextlib.suppress(OSError):  # the reader sees the end, and answers
+        with contextlib.suppress(OSError):  # the reader detects the disconnect and fails the request
             self._socket.sendall(
                 encode_message(
                     {"seq": self._seq, "type": "request", "command": command, "arguments": arguments}
@@ -177,7 +176,9 @@ class DebugpyRelay:
             self._editor.event("terminated")
 
     def _translate(self, value: Any, *, to_debugpy: bool, key: str = "") -> Any:
-        """debugpy counts from 1 and takes paths, whatever it is told."""
+        """Convert positions and paths. debugpy always uses 1-based numbers and plain paths, however it is
+        initialized.
+        """
         options = self._editor.capabilities
         if isinstance(value, dict):
             return {

@@ -1,4 +1,4 @@
-"""The breakpoints of a replay, and the text in which each of its definitions is shown."""
+"""Tracks the breakpoints of a replay, and the document in which each of its definitions is shown."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ from node.errors import ExpressionInvalid
 from node.language.v2.expressions.grammar import CompiledExpression
 
 _SourceKey = str | int
-"""The real path of a file, or the reference of a served text."""
+"""The real path of a file, or the reference of a served document."""
 
 
 @dataclass(slots=True, eq=False)
 class ReplayBreakpoint:
-    """A breakpoint. `problem`: why its click or its condition means nothing."""
+    """A breakpoint in a replay. `problem` explains why its position or condition is invalid."""
 
     id: int
     requested: SourceBreakpoint
     step: str = ""
     condition: CompiledExpression | None = None
     problem: str = ""
-    has_reported_error: bool = False  # that its condition could not be evaluated
+    has_reported_error: bool = False  # its condition could not be evaluated
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,19 +43,20 @@ class _Definition:
 
 
 class ReplayBreakpoints:
-    """A file stands for a definition if it is the configuration's `workflow`, says the same, or has its id. Steps are
-    shown in it only in the first two cases: else it is not what runs."""
+    """Binds the breakpoints in documents to the definitions of a replay.
+
+    A file represents a definition if it is the configuration's `workflow`, has the same content, or has the same
+    workflow ID. Steps are shown in the file only in the first two cases, because otherwise it differs from what runs.
+    """
 
     def __init__(self, editor: EditorConnection) -> None:
         self._editor = editor
         self._ids = count(1)
         self._documents: dict[_SourceKey, WorkflowDocument] = {}
         self._breakpoints: dict[_SourceKey, list[ReplayBreakpoint]] = {}
-        self._definitions: dict[bytes, _Definition] = {}  # of the present replay, by payload
+        self._definitions: dict[bytes, _Definition] = {}  # the current replay's, by payload
         self._references: dict[bytes, int] = {}
-        self._configured: tuple[str, bytes] | None = (
-            None  # the file of the configuration, and what it stands for
-        )
+        self._configured: tuple[str, bytes] | None = None  # the configured file and the payload it represents
         self._shown: dict[bytes, WorkflowDocument | None] = {}
         self._by_step: dict[tuple[bytes, str], list[ReplayBreakpoint]] = {}
 
@@ -64,7 +65,7 @@ class ReplayBreakpoints:
         ids: dict[bytes, tuple[str, tuple[str, ...]]],
         configured: tuple[Path, WorkflowDocument, bytes] | None,
     ) -> None:
-        """Another replay. `ids`: for each payload the id of its workflow, and those of its steps."""
+        """Rebind the breakpoints to a new replay. `ids` maps each payload to its workflow ID and step IDs."""
         before = {
             entry: self._describe(source_key, entry)
             for source_key, entries in self._breakpoints.items()
@@ -89,7 +90,7 @@ class ReplayBreakpoints:
                     self._editor.event("breakpoint", reason="changed", breakpoint=description)
 
     def set(self, arguments: SetBreakpointsArguments) -> list[Message]:
-        """Those of one source, in the place of what it had. A file is read anew: it may have been edited."""
+        """Replace the breakpoints of one source. A file is read again, because it may have been edited."""
         entries = [ReplayBreakpoint(next(self._ids), requested) for requested in arguments.requested]
         source_key: _SourceKey = arguments.source.source_reference
         try:
@@ -113,18 +114,18 @@ class ReplayBreakpoints:
         return [self._describe(source_key, entry) for entry in entries]
 
     def at(self, stop: DebugStop) -> list[ReplayBreakpoint]:
-        """Whatever their conditions give."""
+        """Return the breakpoints at a stop, without evaluating their conditions."""
         return self._by_step.get((stop.definition.payload, stop.step), [])
 
     def location(self, payload: bytes, step: str) -> Message:
-        """As `Document.where`."""
+        """Return a step's location, like `WorkflowDocument.location`."""
         document = self._shown.get(payload)
         found = documents.no_location() if document is None else document.location(self._editor, step)
         served = self._definitions[payload].served
         return found if "source" in found or served is None else served.location(self._editor, step)
 
     def served(self, reference: int) -> WorkflowDocument:
-        """Raises Refused."""
+        """Return a served document. Raises `DapRequestError`."""
         if reference not in self._documents:
             raise DapRequestError("this session has no such text")
         return self._documents[reference]

@@ -1,4 +1,4 @@
-"""What a configuration of `launch` comes to: the bundle, its replay, and the stops of that."""
+"""Turns a `launch` configuration into a bundle, its replay and the replay's stops."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ from node.features.debugging.replay.verdicts import ReplayVerdict
 from thaiyyal.client import Client
 
 replay_s_max: Final = 600.0
-"""Of one replay; then its process is killed."""
+"""The time limit of one replay, after which its process is killed."""
 printed_chars_max: Final = 1_000_000
-"""That the functions of one process may print to the editor's console; the rest is dropped."""
+"""How much the functions of one process may print to the editor's console. The rest is dropped."""
 
 
 @dataclass(frozen=True)
 class DebuggedReplay:
-    """`verdict` is None where the recording itself is stepped along."""
+    """A replay to step through. `verdict` is None if the original recording is used without replaying."""
 
     reader: BundleRecordingReader
     navigator: StopNavigator
@@ -45,25 +45,25 @@ class DebuggedReplay:
 
     @property
     def stepped_bundle(self) -> DebugBundle:
-        """With the recording that has these stops."""
+        """The bundle, with the recording that these stops belong to."""
         return replace(self.reader.bundle, sources=dict(self.reader.sources))
 
     def inspector(self, stop: DebugStop, until: StopOrder | None = None) -> StopInspector:
-        """See Look."""
+        """Return a `StopInspector` for a stop."""
         return StopInspector(self.reader, self.navigator, self.overlay, stop, until)
 
     def workflow_of(self, execution: str) -> str:
-        """Its id."""
+        """Return the workflow ID of an execution."""
         return self.reader.timeline(execution).record.workflow_id
 
 
 class ReplayLauncher:
-    """Of one configuration, as its files are when it is opened. Owns the process that replays."""
+    """Replays one configuration, using its files as they were when opened. Owns the replay process."""
 
     def __init__(
         self, editor: EditorConnection, config: LaunchArguments, packed: bytes, bundle: DebugBundle
     ) -> None:
-        """Raises Refused, click.ClickException."""
+        """Read the configuration's files. Raises `DapRequestError` or `click.ClickException`."""
         self.config = config
         self.bundle = bundle
         self.file: tuple[Path, WorkflowDocument] | None = None
@@ -79,7 +79,7 @@ class ReplayLauncher:
         self.isolation = ""
 
     async def replay(self, overrides: Sequence[ValueOverride] = ()) -> DebuggedReplay:
-        """Raises Refused, and errors of node/errors.py."""
+        """Replay the bundle with these overrides. Raises `DapRequestError` or errors from node/errors.py."""
         if self.bundle.has_placeholders:
             return self._with_stops(BundleRecordingReader(self.bundle), ReplayOverlay(), None)
         try:
@@ -96,7 +96,7 @@ class ReplayLauncher:
         return self._with_stops(BundleRecordingReader(self.bundle, done.sources), overlay, done.verdict)
 
     def close(self) -> None:
-        """Ends the process."""
+        """Kill the replay process."""
         if self._runner is not None:
             self._runner.kill()
 
@@ -119,7 +119,7 @@ class ReplayLauncher:
 
 
 async def load_bundle(config: LaunchArguments, connect: Callable[[], Client]) -> tuple[bytes, DebugBundle]:
-    """The bundle of a configuration, packed and not. Raises Refused, and what the client and the file raise."""
+    """Return the configured bundle, both packed and parsed. Raises `DapRequestError`, or client and file errors."""
     if bool(config.execution) == bool(config.bundle):
         raise DapRequestError(
             "launch: give either `execution`, the id of one in a cluster, or `bundle`, a file"
@@ -139,7 +139,7 @@ async def load_bundle(config: LaunchArguments, connect: Callable[[], Client]) ->
 
 
 def output_forwarder(editor: EditorConnection) -> Callable[[str], None]:
-    """For what one process prints."""
+    """Return a callback that forwards one process's output to the editor, up to the limit."""
     left = printed_chars_max
 
     def show(text: str) -> None:

@@ -1,4 +1,4 @@
-"""One conversation with an editor: its requests are answered one after the other, whatever is wrong with them."""
+"""One session with an editor. Requests are handled in order, and each gets a response even if it is invalid."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from cli.debugging.dap.failures import describe_error
 from cli.debugging.dap.framing import DapMessageInvalid, DapStreamCorrupt, ReadResult, listen
 
 requests_max: Final = 1000
-"""That wait for their turn; further ones are refused."""
+"""The most queued requests. Further ones are rejected."""
 drain_s_max: Final = 3.0
-"""For the requests that came before the editor's `disconnect`, or the end of its input; then they are broken off."""
+"""The time for queued requests to finish after `disconnect` or the end of input. They are then cancelled."""
 shutdown_s_max: Final = 15
-"""After a signal; then the process ends, whatever it does."""
+"""The time after a signal at which the process is terminated unconditionally."""
 
 FILTERS: Final = [
     {
@@ -49,7 +49,7 @@ CAPABILITIES: Final = {
 
 
 class DapSession:
-    """Owns the requests that wait, and the mode."""
+    """Owns the request queue and the debug mode."""
 
     def __init__(self, incoming: IO[bytes], outgoing: IO[bytes], defaults: AdapterDefaults) -> None:
         self._incoming, self._editor, self._defaults = incoming, EditorConnection(outgoing), defaults
@@ -60,14 +60,14 @@ class DapSession:
         self._mode: DebugMode | None = None
 
     def install_signal_handlers(self) -> None:
-        """As at the end of its input. For the main thread."""
+        """Make signals end the session as the end of input does. Call this from the main thread."""
         for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, self._closing.set)
-            # The loop still hears of it. This is for one that computes, and would not listen for long.
+            # The event loop still receives the signal. The alarm covers a loop that is blocked in a long computation.
             signal.signal(number, lambda *_: signal.alarm(shutdown_s_max))
 
     async def run(self) -> str:
-        """Until the editor leaves. Returns what is wrong with its stream, if that has ended it."""
+        """Serve the editor until it leaves. Return the stream error that ended the session, or ""."""
         listen(self._incoming, self._on_message)
         handler_task = asyncio.create_task(self._handle_requests(), name="dap-requests")
         try:
@@ -155,7 +155,7 @@ class DapSession:
         self._mode = mode
 
     def _mode_of(self, request: DapRequest) -> DebugMode:
-        """Each loads only its own: a replay takes half of the coordinator."""
+        """Create the requested mode. Modes are imported lazily, because a replay loads much of the coordinator."""
         if request.command == "launch":
             from cli.debugging.dap.launch_mode import LaunchMode
 

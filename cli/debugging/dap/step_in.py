@@ -1,4 +1,4 @@
-"""Stepping into a Python step: a process without a network runs `debuggee.py`, and the editor gets a session for it."""
+"""Steps into a Python step: an isolated process runs `debuggee.py`, and the editor opens a session for it."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from node.features.debugging.replay.runners.runner import ReplayRunner, RunnerFa
 from node.language.policies.node_labels import python_name
 
 _DEBUGGEE: Final = "cli.debugging.dap.debuggee"
-_FOLDER_BYTES_MAX: Final = 60  # the path of a Unix socket has 107
+_FOLDER_BYTES_MAX: Final = 60  # a Unix socket path is limited to 107 bytes
 
 
 def function_of(replay: DebuggedReplay, stop: DebugStop) -> str | None:
-    """The type of a step that runs Python; None for a built-in one. Raises Refused for one of a package."""
+    """Return a Python step's type, or None for a built-in step. Raises `DapRequestError` for a package step."""
     inspector = replay.inspector(stop)
     plan, step = inspector.plan(stop.position), inspector.step(stop.position)
     if plan is None or step is None or stop.kind != "before":
@@ -46,7 +46,7 @@ async def step_into(
     *,
     just_my_code: bool,
 ) -> DebuggeeResult:
-    """Until the function of the type `name` has ended. Raises Refused where it is not begun."""
+    """Debug the function of step type `name` until it ends. Raises `DapRequestError` if it cannot be started."""
     if not editor.capabilities.supports_start_debugging_request:
         raise DapRequestError("this editor cannot start a session for the function (`startDebugging`)")
     if stop.position.run is None:
@@ -82,7 +82,7 @@ async def step_into(
 async def _run(
     editor: EditorConnection, runner: ReplayRunner, call: DebuggeeCall, configuration: Message
 ) -> DebuggeeResult:
-    """Some editors answer only when the other session has begun: so the function waits for it meanwhile."""
+    """Request the session and run the function concurrently, as some editors respond only once the session starts."""
     start_request = asyncio.create_task(
         editor.request("startDebugging", {"request": "attach", "configuration": configuration}),
         name="dap-ask",
@@ -105,7 +105,7 @@ async def _run(
 
 @contextlib.contextmanager
 def _listening() -> Iterator[tuple[socket.socket, str]]:
-    """In a folder that only this user can enter."""
+    """Listen on a Unix socket in a directory that only this user can access."""
     is_short = len(os.fsencode(tempfile.gettempdir())) <= _FOLDER_BYTES_MAX
     with (
         tempfile.TemporaryDirectory(prefix="thaiyyal-dap-", dir=None if is_short else "/tmp") as folder,  # noqa: S108

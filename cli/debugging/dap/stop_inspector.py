@@ -1,4 +1,4 @@
-"""What is seen at a stop: what its step sees, with the values that somebody has changed. Pure."""
+"""Provides the values that a step sees at a stop, including those that the user changed. Pure."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from node.language.values import Value
 
 
 class BreakpointInputEdit(Struct, frozen=True):
-    """The input that somebody gave a step at a breakpoint of the cluster."""
+    """An input that a user gave a step at a cluster breakpoint."""
 
     execution: str
     step: str
@@ -35,14 +35,14 @@ class BreakpointInputEdit(Struct, frozen=True):
 
 
 class ReplayOverlay(Struct, frozen=True):
-    """What the steps of a replay have got, and its recording does not have."""
+    """The values that a replay's steps received but its recording does not contain."""
 
     overrides: tuple[ValueOverride, ...] = ()
     edits: tuple[BreakpointInputEdit, ...] = ()
 
 
 def edits_of(bundle: DebugBundle, renamed: Mapping[str, str]) -> tuple[BreakpointInputEdit, ...]:
-    """`renamed`: steps of the execution itself."""
+    """Return the inputs that were edited at breakpoints. `renamed` applies only to the root execution."""
     reader, found = BundleRecordingReader(bundle), []
     for id, source in bundle.sources.items():
         if not decode_execution(source.record).times_stopped:
@@ -55,7 +55,7 @@ def edits_of(bundle: DebugBundle, renamed: Mapping[str, str]) -> tuple[Breakpoin
 
 
 class StopInspector(ExecutionInspector):
-    """At one stop. It goes by turns, not by events: a loop that is summed up has one event for many steps."""
+    """Reads values at one stop. It orders by turn, because a summarized loop has one event for many steps."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class StopInspector(ExecutionInspector):
         stop: DebugStop,
         until: StopOrder | None = None,
     ) -> None:
-        """`until`: nothing later is seen, for a stop that lies ahead."""
+        """Create an inspector. For a stop that is not reached yet, `until` hides all later results."""
         super().__init__(reader, stop.execution)
         self.stop = stop
         self._until = stop.order if until is None else min(until, stop.order)
@@ -82,24 +82,24 @@ class StopInspector(ExecutionInspector):
         ]
 
     def value(self, expression: CompiledExpression) -> Value:
-        """Raises ExpressionInvalid."""
+        """Evaluate an expression. Raises `ExpressionInvalid`."""
         return evaluate_at(self, self.stop.position, expression)
 
     def step_scope(self) -> dict[str, Value]:
-        """`input`, and in a round `item` and `index`."""
+        """Return `input`, and inside a loop also `item` and `index`."""
         inputs, loop = self.inputs(self.stop.position), self.loop(self.stop.position)
         found = {"input": inputs[0]} if inputs else {}
         return found | ({} if loop is None else {"item": loop["item"], "index": loop["index"]})
 
     def named_scopes(self) -> dict[str, Mapping[str, Value]]:
-        """What else expressions can read. `context` only where it has more than the inputs."""
+        """Return the other names that expressions can read. `context` is included only if it adds to the inputs."""
         state = self.state(self.stop.position)
         inputs = state.inputs if isinstance(state.inputs, Mapping) else {}  # else a mask
         found = {"node": state.results, "inputs": inputs, "variables": state.variables}
         return found | ({"context": state.context} if state.context.keys() - inputs.keys() else {})
 
     def result(self, position: ExecutionPosition, step: str) -> TimelineResult | None:
-        """See Sight."""
+        """Return the step's latest result before this stop."""
         if step == position.step:
             return None
         for round in enclosing_rounds(position.round):
@@ -109,7 +109,7 @@ class StopInspector(ExecutionInspector):
         return None
 
     def edit(self, position: ExecutionPosition) -> InputEdit | None:
-        """See Sight."""
+        """Return the step's input edit, from the recording or the overlay."""
         found, definition = super().edit(position), self.stop.definition
         if found is not None or not self._edits:
             return found
@@ -120,7 +120,7 @@ class StopInspector(ExecutionInspector):
         return InputEdit(position.seq, ITEM if source < 0 else ids[source], self._edits[-1].value)
 
     def encoded(self, position: ExecutionPosition, step: str) -> bytes | None:
-        """See Sight."""
+        """Return the value of `node.<step>`, with overrides applied."""
         found, loops = super().encoded(position, step), self.loops(position.seq)
         for override, _ in self._overrides_of("node") if found is not None else ():
             if (
@@ -131,7 +131,7 @@ class StopInspector(ExecutionInspector):
         return found
 
     def loop(self, position: ExecutionPosition) -> dict[str, Value] | None:
-        """See Sight."""
+        """Return the loop values, with item overrides applied."""
         loop = super().loop(position)
         for override, _ in self._overrides_of("item") if loop is not None else ():
             if position.path[: len(override.path)] == override.path:
@@ -139,7 +139,7 @@ class StopInspector(ExecutionInspector):
         return loop
 
     def state(self, position: ExecutionPosition, names: Collection[str] | None = None) -> RunState:
-        """See Sight. A variable that is changed holds until a step sets it."""
+        """Return the state with overrides applied. A variable override lasts until a step sets the variable."""
         state = copy(super().state(position, names))
         for override, _ in self._overrides_of("inputs"):
             state.inputs = {**state.inputs, override.name: self.decrypt(override.value)}
@@ -152,7 +152,7 @@ class StopInspector(ExecutionInspector):
         return state
 
     def _overrides_of(self, what: str) -> Iterator[tuple[ValueOverride, StopOrder]]:
-        """The last one counts."""
+        """Return the overrides of one kind in order, so that the last one wins."""
         found = [change for change in self._changes if change[0].what == what]
         return iter(sorted(found, key=lambda change: change[1]))
 

@@ -1,7 +1,8 @@
-"""The places of a recording at which an editor can stop, in the order in which it goes through them. Pure.
+"""Lists the points in a recording at which an editor can stop, in stepping order. Pure.
 
-Steps of one round come in the order in which they have reported. The rounds of a loop, and a child, come whole behind
-their step, also if they have run side by side: they are its frames. Branches that run side by side are lanes.
+The steps of one round are in the order in which they reported. Loop rounds and child executions follow their step as
+nested frames, one after another even if they ran concurrently. Parallel branches become lanes, which are shown as
+threads.
 """
 
 from __future__ import annotations
@@ -21,24 +22,24 @@ from node.language.messages import BREAKPOINT
 
 stops_max: Final = 500_000
 depth_max: Final = 100
-"""Of rounds and children within each other."""
+"""The maximum nesting depth of rounds and children."""
 
 REPLAY_ENDS: Final = "replay_ends"
-"""The code by which a replay's own recording says that a branch goes no further."""
+"""The error code with which a replay's recording shows that a branch ended early."""
 _FAILURES: Final = ("attempt_failed", "step_failed", "step_dead_lettered")
 
 StopKind = Literal["before", "failed", "end"]
 Lane = tuple[tuple[int, str], ...]
-"""For each branching on the way to it the depth, and the first step of the branch. (): the main one."""
+"""A parallel branch, as the depth and first step of each branching that leads to it. `()` is the main lane."""
 StopOrder = tuple[int, int]
-"""Within one execution: a turn, and the number of a step. What is less has happened."""
+"""A (turn, step number) pair within one execution. Smaller values happened earlier."""
 StopKey = tuple[str, str, Path, StopKind, int]
-"""Means the same stop in another replay: execution, step, round, kind, and which try."""
+"""Identifies a stop across replays: execution, step, round, kind and attempt number."""
 
 
 @dataclass(slots=True, eq=False)
 class DebugStop:
-    """Before a try of a step; after one that has failed; or at the end of all."""
+    """A point before a step's attempt, after a failed attempt, or at the end of the execution."""
 
     execution: str
     kind: StopKind
@@ -46,28 +47,27 @@ class DebugStop:
     order: StopOrder
     definition: StoredDefinition
     error: str = ""
-    is_final: bool = False  # no try follows this failure by itself
-    ends_replay: bool = False  # it is no fault of the step: the recording has no answer for it
+    is_final: bool = False  # this failure is not retried automatically
+    ends_replay: bool = False  # not a real failure: the recording has no response for the step
     nth: int = 1
     index: int = 0
-    after: int = 0  # the index of the first stop that is not within it
+    after: int = 0  # index of the first later stop that is not nested in this one
     outer: DebugStop | None = None  # the loop, or the step that has started this execution
     depth: int = 0
     lane: Lane = ()
-    since: int = 0  # the index from which its lane is there
+    since: int = 0  # the index at which its lane starts
 
     @property
     def step(self) -> str:
-        """Empty at the end."""
+        """The step ID, or "" for the end."""
         return self.position.step or ""
 
     @property
     def key(self) -> StopKey:
-        """See Key."""
         return self.execution, self.step, self.position.path, self.kind, self.nth
 
     def frames(self) -> list[DebugStop]:
-        """Itself, and those around it."""
+        """Return this stop and its enclosing stops, innermost first."""
         found = [self]
         while found[-1].outer is not None:
             found.append(found[-1].outer)
@@ -75,7 +75,7 @@ class DebugStop:
 
 
 def stops_of(reader: RecordingReader, id: str) -> list[DebugStop]:
-    """Of an execution and its children; the last is its end. Raises NotRecorded, TooLarge."""
+    """Return the stops of an execution and its children, with its end last. Raises `NotRecorded` or `TooLarge`."""
     sequencer, inspector = _StopSequencer(reader), ExecutionInspector(reader, id)
     last = inspector.resolve_event(None)
     sequencer.execution(id, None)
@@ -86,12 +86,12 @@ def stops_of(reader: RecordingReader, id: str) -> list[DebugStop]:
 
 
 def _is_attempt(run: RecordedStepRun) -> bool:
-    """The steps of a task that a breakpoint has held run again."""
+    """Return whether a run counts as an attempt. One that paused at a breakpoint does not, since it runs again."""
     return run.result.wait is None or run.result.wait.kind != BREAKPOINT
 
 
 class _ExecutionStops:
-    """The stops of one, by their rounds, not yet numbered."""
+    """The stops of one execution by round, before they are numbered."""
 
     def __init__(self, reader: RecordingReader, id: str) -> None:
         self.id = id
@@ -123,20 +123,21 @@ class _ExecutionStops:
         has_failed = result.error is not None and number not in result.outputs
         has_begun = number in result.outputs or has_failed or (result.wait or result.spawn) is not None
         segment = self._definition(run.turn).program.segments[run.task.segment]
-        if has_begun and (run.task.resume is None or segment.steps[0] != number):  # else its wait is over
+        # otherwise it is only resuming from a wait
+        if has_begun and (run.task.resume is None or segment.steps[0] != number):
             self._add("before", position, (run.turn, number))
         if has_failed and result.error is not None:
             stop = self._fail(position, run.turn, result.error.message)
             stop.is_final, stop.ends_replay = is_last, result.error.code == REPLAY_ENDS
 
     def _note_events(self) -> None:
-        """Of steps that have never reported, and of failures that no runner has reported."""
+        """Add stops for steps that never reported, and for failures that no runner reported."""
         inspector, timeline = self.inspector, self.inspector.timeline
         for event in timeline.events[: timeline.last]:
             if event.type not in (*_FAILURES, "step_scheduled") or event.step is None:
                 continue
             if step_of(inspector.loops(event.seq), event) != event.step:
-                continue  # a loop fails by a step in it, which has its own stop
+                continue  # the inner step that failed the loop has its own stop
             position, turn = inspector.find(event.seq, event.path, event.step), timeline.turn_of(event.seq)
             if position is None:
                 continue
@@ -157,7 +158,9 @@ class _ExecutionStops:
         return self._failures[key]
 
     def _owning_stop(self, round: LoopRound | None, step: str, turn: int) -> DebugStop:
-        """The try of a step that has begun something in this turn. A fork brings rounds without one."""
+        """Return the attempt that started a round or child in this turn. One is added for rounds that a
+        fork inherited.
+        """
         attempts = self._attempts[round, step]
         if not attempts:
             timeline = self.inspector.timeline
@@ -191,9 +194,8 @@ class _StopSequencer:
         self.stops: list[DebugStop] = []
         self._reader = reader
         self._seen: set[str] = set()
-        self._counts: dict[tuple[str, str, Path, StopKind], int] = defaultdict(
-            int
-        )  # also of a round that is run anew
+        # counts continue when a round restarts
+        self._counts: dict[tuple[str, str, Path, StopKind], int] = defaultdict(int)
         self._graphs: dict[bytes, dict[str, list[str]]] = {}
 
     def execution(self, id: str, outer: DebugStop | None) -> None:
@@ -241,7 +243,7 @@ class _StopSequencer:
             stop.after = len(self.stops)
 
     def _predecessors(self, stop: DebugStop, latest: dict[str, DebugStop]) -> Iterator[DebugStop]:
-        """Of the nearest steps that it has waited for, and that have run."""
+        """Yield the stops of the nearest upstream steps that have run."""
         graph = self._graph(stop.definition)
         waiting, seen = list(graph.get(stop.step, ())), set()
         while waiting:
@@ -255,7 +257,7 @@ class _StopSequencer:
                 waiting += graph[step]
 
     def _graph(self, definition: StoredDefinition) -> dict[str, list[str]]:
-        """For each step those right before it."""
+        """Map each step to its direct predecessors."""
         plan = definition.plan
         if plan.hash not in self._graphs:
             ids, segments = plan.step_ids, plan.segments

@@ -1,4 +1,4 @@
-"""What a variable that is set in an editor means to a replay. Pure."""
+"""Converts a variable that is set in the editor into a replay override. Pure."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.language.values import Value
 
 
 def override_of(inspector: StopInspector, variable: VariablePath, value: Value) -> ValueOverride:
-    """That gives the end of this way another value, from the stop on. Raises Refused."""
+    """Return the override that sets the variable to `value` from this stop on. Raises `DapRequestError`."""
     stop, name = inspector.stop, str(variable.parts[0])
     if stop.kind == "end":
         raise DapRequestError("no step follows that could see it: step back first")

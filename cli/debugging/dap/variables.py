@@ -1,6 +1,6 @@
-"""Values as the variables of an editor: unfolded on demand, in pages. Pure.
+"""Presents values as editor variables, which are expanded on demand and in pages. Pure.
 
-A reference is the way to a value, not the value: it holds when a change has made all values anew.
+A reference identifies the path to a value instead of the value itself, so it stays valid after a new replay.
 """
 
 from __future__ import annotations
@@ -22,33 +22,33 @@ from node.language.values import Bytes, Value, from_json, to_json
 K = TypeVar("K", bound=Hashable)
 
 variables_max: Final = 1000
-"""In one answer. An editor asks for the others by pages."""
+"""The most variables in one response. The editor requests further pages."""
 shown_chars_max: Final = 200
-"""Of a value in a line. Copied, or asked for in the console, a text is whole."""
+"""The length of a one-line preview. A string is not truncated when copied or evaluated in the console."""
 references_max: Final = 1_000_000
 
 STEP_SCOPE: Final = "Step"
-"""The scope of `input`, `item` and `index`. The others are called what expressions call them."""
+"""The scope of `input`, `item` and `index`. Other scopes have the names that expressions use."""
 RESULT_SCOPE: Final = "="
-"""Stands for a scope in the way to the value of an expression, which is the first part then."""
+"""The pseudo-scope of an evaluated expression. The first part of such a path is the expression."""
 
 Part = str | int
 
 
 class VariablePath(NamedTuple):
-    """To a value: a frame, one of its scopes, and fields and elements from there."""
+    """The path to a value: a frame, one of its scopes, then fields and indexes."""
 
     frame: int
     scope: str
     parts: tuple[Part, ...] = ()
 
     def child(self, part: Part) -> VariablePath:
-        """One further."""
+        """Return the path extended by one field or index."""
         return self._replace(parts=(*self.parts, part))
 
     @property
     def expression(self) -> str:
-        """That which gives the value."""
+        """The expression that evaluates to this value."""
         text, parts = self.scope, self.parts
         if self.scope in (STEP_SCOPE, RESULT_SCOPE):
             text, parts = str(parts[0]) if self.scope == STEP_SCOPE else f"({parts[0]})", parts[1:]
@@ -58,7 +58,7 @@ class VariablePath(NamedTuple):
 
 
 class IdRegistry(Generic[K]):
-    """The ids by which an editor names things. None is given twice, so an old one means nothing else."""
+    """Assigns the IDs by which the editor refers to objects. IDs are never reused, so a stale one cannot match."""
 
     def __init__(self, what: str) -> None:
         self._what = what
@@ -67,7 +67,7 @@ class IdRegistry(Generic[K]):
         self._items: dict[int, K] = {}
 
     def id_for(self, item: K) -> int:
-        """From 1. Beyond `references_max` the oldest is forgotten."""
+        """Return the item's ID, starting from 1. Beyond `references_max`, the oldest ID is dropped."""
         if item not in self._ids:
             if len(self._ids) >= references_max:
                 del self._ids[self._items.pop(next(iter(self._items)))]
@@ -76,25 +76,24 @@ class IdRegistry(Generic[K]):
         return self._ids[item]
 
     def lookup(self, id: int) -> K:
-        """Raises Refused."""
+        """Return the item with this ID. Raises `DapRequestError`."""
         if id not in self._items:
             raise DapRequestError(f"there is no {self._what} {id}, or not any more")
         return self._items[id]
 
     def clear(self) -> None:
-        """All."""
         self._ids.clear()
         self._items.clear()
 
 
 class VariablePresenter:
-    """Owns the references of one session."""
+    """Builds DAP scopes and variables, and owns the variable references of one session."""
 
     def __init__(self) -> None:
         self.paths = IdRegistry[VariablePath]("variable")
 
     def scopes(self, frame: int, scopes: Mapping[str, Mapping[str, Value]]) -> list[Message]:
-        """Those that have something."""
+        """Return the step's scope and all other non-empty scopes."""
         return [
             {
                 "name": name,
@@ -107,7 +106,7 @@ class VariablePresenter:
         ]
 
     def describe(self, variable: VariablePath, value: Value) -> Message:
-        """Without its name."""
+        """Return the DAP fields of a variable, except for its name."""
         inner = _unwrap(value)
         has_parts = isinstance(inner, Mapping | list) and len(inner) > 0
         found: Message = {
@@ -118,7 +117,7 @@ class VariablePresenter:
         return found | ({"indexedVariables": len(inner)} if has_parts and _is_paged(inner) else {})
 
     def evaluation_body(self, frame: int, expression: str, value: Value, context: str | None) -> Message:
-        """The answer to `evaluate`."""
+        """Return the response body for `evaluate`."""
         found = self.describe(VariablePath(frame, RESULT_SCOPE, (expression,)), value)
         shown = found.pop("value")
         if context in ("clipboard", "variables") or (context == "repl" and type(value) is str):
@@ -131,7 +130,7 @@ class VariablePresenter:
         return found | {"result": shown}
 
     def page(self, variable: VariablePath, value: Value, arguments: VariablesArguments) -> list[Message]:
-        """Of what is in a value."""
+        """Return one page of a value's fields or elements."""
         inner = _unwrap(value)
         if not isinstance(inner, Mapping | list):
             return []
@@ -152,7 +151,7 @@ class VariablePresenter:
 
 
 def value_at_path(value: Value, parts: tuple[Part, ...]) -> Value:
-    """Raises Refused."""
+    """Return the nested value at `parts`. Raises `DapRequestError`."""
     for part in parts:
         inner = _unwrap(value)
         is_in_list = isinstance(inner, list) and isinstance(part, int) and part < len(inner)
@@ -163,7 +162,7 @@ def value_at_path(value: Value, parts: tuple[Part, ...]) -> Value:
 
 
 def part_named(value: Value, name: str) -> Part:
-    """That which `page` has given this name. Raises Refused."""
+    """Return the field or index that `page` shows under this name. Raises `DapRequestError`."""
     for part in _parts(_unwrap(value)):
         if _name(part) == name:
             return part
@@ -171,7 +170,7 @@ def part_named(value: Value, name: str) -> Part:
 
 
 def with_part(value: Value, parts: tuple[Part, ...], new: Value) -> Value:
-    """A copy that has `new` there."""
+    """Return a copy of the value with `new` at `parts`."""
     if not parts:
         return new
     inner = _unwrap(value).copy()
@@ -180,7 +179,7 @@ def with_part(value: Value, parts: tuple[Part, ...], new: Value) -> Value:
 
 
 def parse_literal(text: str) -> tuple[Value] | None:
-    """What is JSON; anything else is an expression."""
+    """Parse JSON into a 1-tuple. Return None for any other text, which is then treated as an expression."""
     try:
         return (from_json(json.loads(text)),)
     except (ValueError, OverflowError, RecursionError):
@@ -188,7 +187,7 @@ def parse_literal(text: str) -> tuple[Value] | None:
 
 
 def preview(value: Value) -> str:
-    """As JSON on one line. No more of it is looked at than is shown."""
+    """Format a value as one line of JSON, reading no more of it than is shown."""
     text = ""
     for piece in _pieces(value):
         text += piece
@@ -222,7 +221,7 @@ def _quoted(text: str) -> str:
 
 
 def _unwrap(value: Value) -> Any:
-    """What the language keeps in carriers of its own, as JSON has it."""
+    """Convert the language's wrapper types to plain JSON values."""
     if value is None or isinstance(value, Mapping | list | str | float | int | Bytes):
         return value
     return from_json(to_json(value))
@@ -233,7 +232,7 @@ def _parts(inner: Any) -> Iterator[Part]:
 
 
 def _is_paged(inner: Any) -> bool:
-    """Editors ask for elements by pages, and for fields all at once."""
+    """Return whether to present the value as indexed. Editors page through elements, but fetch all fields at once."""
     return isinstance(inner, list) or len(inner) > variables_max
 
 

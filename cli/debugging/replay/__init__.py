@@ -1,2 +1,5 @@
-"""The parts of `thaiyyal-node replay`. `running.py` leads through them: `wishes.py` has what is asked, `taking.py`
-fetches, `tally.py` counts, and `wording.py` and `telling.py` print. The user's modules are never imported here."""
+"""The implementation of `thaiyyal-node replay`. The user's modules are never imported in this process.
+
+Start with `batch.py`. `options.py` holds the options, `bundle_sources.py` fetches bundles, `tally.py` counts the
+results, and `summary.py` and `live_output.py` print them.
+"""

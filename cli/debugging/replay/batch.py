@@ -1,4 +1,4 @@
-"""One run of `replay`: the change is checked, bundles are fetched and handed out, and what has come of them is told."""
+"""One run of `replay`: validates the change, fetches and replays the bundles, and reports the results."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from thaiyyal.client import Client, ClientError
 
 
 def replay_all(options: ReplayOptions, addresses: list[str], *, as_json: bool) -> int:
-    """The exit status. What breaks it off is raised after the summary so far."""
+    """Run all replays and return the exit status. A fatal error is raised after printing the summary so far."""
     options.check()
     for path in filter(is_bundle_path, options.targets):
         if not os.path.exists(path):
@@ -70,15 +70,14 @@ def replay_all(options: ReplayOptions, addresses: list[str], *, as_json: bool) -
 
 class _Run:
     def __init__(self, options: ReplayOptions, document: ReplayJsonWriter | None) -> None:
-        """Reads the files."""
+        """Read the workflow files."""
         self._options = options
         self._document = document
         self._own = None if options.definition is None else read_changed_workflow(options.definition)
         self._children = [read_child(text) for text in options.children]
         self._answers = parse_mock_responses(options.answers)
-        self._replacements: dict[
-            str, tuple[str, str]
-        ] = {}  # as `Done.changed` has it: the file, the workflow
+        # (file, workflow), keyed like `ReplayJobResult.changed`
+        self._replacements: dict[str, tuple[str, str]] = {}
         self._pool: ReplayRunnerPool[ReplayTarget] = ReplayRunnerPool(
             ReplayRunnerSetup(modules=options.modules),
             size_max=options.jobs or slots_auto(),
@@ -118,7 +117,7 @@ class _Run:
             out_console().print("\n".join(summary_lines(tally, files or options.modules, isolation)))
 
     def inconclusive_reason(self) -> str:
-        """Why this run says nothing about the change; a pipeline must not take that for a yes."""
+        """Return why this run did not test the change, or "". A CI pipeline must not treat such a run as a pass."""
         if not self.tally.total:
             if left_out := "; ".join(left_out_lines(self.tally)):
                 return f"nothing was replayed: {left_out}"
@@ -139,7 +138,7 @@ class _Run:
         return [f"--answer {step} was not used: no such step lacked one" for step in sorted(unused)]
 
     async def _validate_change(self) -> tuple[ReplayParameters, str | None]:
-        """With the workflow whose executions are listed. Nothing has been fetched yet."""
+        """Validate the change before fetching anything. Return the parameters and the workflow to list."""
         options, own = self._options, self._own
         await self._pool.idle_runner()
         workflow, only_for, children = options.workflow, "", {}
@@ -164,7 +163,7 @@ class _Run:
         return ReplayParameters(change, only_for, options.timeout_s), workflow
 
     async def _id_of(self, file: ChangedWorkflowFile) -> str:
-        """Ends the command for one that does not load."""
+        """Return the file's workflow ID. Exit the command if the file does not load."""
         checked = await (await self._pool.idle_runner()).check(file.payload)
         if checked.error:
             raise file.validation_error(checked)

@@ -1,4 +1,4 @@
-"""The bundles that are replayed, one at a time: from files, and from a cluster."""
+"""Yields the bundles to replay, one at a time, from files or from a cluster."""
 
 from __future__ import annotations
 
@@ -22,26 +22,26 @@ from thaiyyal.client import TERMINAL, ApiError, Client, NotRecorded
 T = TypeVar("T")
 
 busy_s_max: Final = 600.0
-"""A cluster that answers nothing but 429 is waited for so long; then the command ends with its refusal."""
+"""How long to retry while the cluster responds with 429. The command then fails with that error."""
 
 _PAGE: Final = 500
 
 
 class ReplayTarget(NamedTuple):
-    """What people know an execution by: its id, or its file."""
+    """The name of an execution in the output: its ID or its file."""
 
     name: str
     is_file: bool = False
 
 
 BundleStream = AsyncIterator[tuple[ReplayTarget, bytes | ReplayJobResult]]
-"""Packed, or why there is none."""
+"""Each target with its packed bundle, or with a result that explains why there is none."""
 
 
 async def bundles_from_targets(
     client: Client | None, targets: Sequence[str], identities: Sequence[str]
 ) -> BundleStream:
-    """Among several, one that cannot be had is told with the others."""
+    """Yield the bundles of IDs and files. With several targets, an unavailable one is reported instead of raised."""
     for target in targets:
         if not is_bundle_path(target):
             assert client is not None
@@ -109,7 +109,7 @@ async def bundles_from_listing(
 async def _fetch_bundle(
     client: Client, id: str, if_gone: VerdictOutcome | None, workflow_id: str = ""
 ) -> bytes | ReplayJobResult:
-    """Raises what would keep all others from being fetched, too. Without `if_gone` there are no others."""
+    """Fetch one bundle, raising errors that would affect all others too. `if_gone` is None for a single target."""
     try:
         return await _retry_rate_limited(partial(client.bundle, id, values=["*"]))
     except NotRecorded as error:
@@ -123,7 +123,7 @@ async def _fetch_bundle(
 
 
 async def _may_have_version(client: Client, id: str, version: int) -> bool:
-    """A list does not tell it. One that may not be read is not passed over in silence."""
+    """Look up the version, which listings omit. A forbidden execution matches, so it is not silently skipped."""
     try:
         return (await _retry_rate_limited(partial(client.get, id))).workflow_version == version
     except ApiError as error:
@@ -133,7 +133,7 @@ async def _may_have_version(client: Client, id: str, version: int) -> bool:
 
 
 async def _retry_rate_limited(call: Callable[[], Awaitable[T]]) -> T:
-    """The client gives up after some seconds, which would lose a long run to a quota that is used up for a minute."""
+    """Retry on 429 for longer than the client does, so that a briefly exhausted quota does not abort a long run."""
     deadline = time.monotonic() + busy_s_max
     while True:
         try:

@@ -1,4 +1,4 @@
-"""What `replay` prints as it goes: the document of `--json`, and the progress on a terminal."""
+"""The output that `replay` prints while it runs: the `--json` document and the progress bar."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ from node.features.debugging.replay.runners.messages import Isolation, ReplayJob
 
 
 class ReplayJsonWriter:
-    """`{"executions": […], "summary": {…}}`, written as it comes: a line for each execution."""
+    """Streams `{"executions": […], "summary": {…}}`, with one line per execution."""
 
     def __init__(self) -> None:
         self._before = '{"executions": [\n'
         self._has_started = False
 
     def add(self, target: ReplayTarget, result: ReplayJobResult) -> None:
-        """With every difference."""
+        """Write one execution with all its differences."""
         entry = to_builtins(result.verdict) | {"file": target.name if target.is_file else None}
         entry |= {"masked": result.masked, "has_stand_ins": result.has_placeholders}
         click.echo(self._before + printable_json(entry), nl=False)
         self._before, self._has_started = ",\n", True
 
     def end(self, tally: ReplayTally, isolation: Isolation | None, *, is_complete: bool, is_ok: bool) -> None:
-        """`is_complete`: all that were asked for are in it."""
+        """Write the summary. `is_complete` means that all requested executions are included."""
         summary: dict[str, Any] = {
             "ok": is_ok,
             "complete": is_complete,
@@ -47,7 +47,7 @@ class ReplayJsonWriter:
 
 @contextmanager
 def progress(total: int, *, is_wanted: bool) -> Iterator[Callable[[ReplayTally], None]]:
-    """Gives what moves it on. Only a terminal has it, and nothing of it stays there."""
+    """Show a transient progress bar on a terminal, and yield the function that updates it."""
     if not is_wanted or not sys.stderr.isatty():
         yield lambda _: None
         return

@@ -24,7 +24,7 @@ DEFAULT_LAST: Final = 100
 
 @dataclass(frozen=True, slots=True)
 class ReplayOptions:
-    """As it was typed."""
+    """The command-line options, as the user gave them."""
 
     targets: tuple[str, ...]
     definition: str | None
@@ -45,11 +45,11 @@ class ReplayOptions:
     identities: tuple[str, ...]
 
     def check(self) -> None:
-        """Raises click.UsageError for options that do not go together."""
+        """Raise `click.UsageError` for incompatible options."""
         names = ("last", "status", "tag", "since", "until", "unfinished", "trials")
         filters = [f"--{name}" for name in names if getattr(self, name) not in (None, False)]
         if self.workflow is not None and (self.definition is None or "@" in self.workflow):
-            filters.append("--workflow")  # else it says which of them --with stands for
+            filters.append("--workflow")  # otherwise it names the workflow that --with replaces
         if self.targets and filters:
             raise click.UsageError(f"{filters[0]} chooses executions: leave it out, or the ids and files")
         if not self.targets and not filters and self.definition is None:
@@ -64,7 +64,7 @@ class ReplayOptions:
 
 
 class ChangedWorkflowFile(NamedTuple):
-    """A file with a changed workflow. `workflow_id`: what it stands for, where that was typed."""
+    """A file with a changed workflow. `workflow_id` is the workflow that it replaces, if the user named one."""
 
     path: str
     source: WorkflowSource
@@ -72,11 +72,11 @@ class ChangedWorkflowFile(NamedTuple):
 
     @property
     def payload(self) -> bytes:
-        """As a node would get it."""
+        """The definition as a node would receive it."""
         return self.source.json.encode()
 
     def validation_error(self, checked: DefinitionCheckResult) -> exits.Stop:
-        """Each problem with its line, as `validate` has them."""
+        """Return an error that lists each problem with its line, as `validate` does."""
         lines = []
         for path, message in checked.problems or [("", checked.error)]:
             place = self.source.position_of(path)
@@ -86,14 +86,14 @@ class ChangedWorkflowFile(NamedTuple):
 
 
 def read_changed_workflow(path: str, workflow_id: str = "") -> ChangedWorkflowFile:
-    """Ends the command for what is no workflow."""
+    """Read a workflow file. Exit the command if it is not a workflow."""
     source = read_workflow_file(path)
     print_source_warnings(path, source)
     return ChangedWorkflowFile(path, source, workflow_id)
 
 
 def read_child(text: str) -> ChangedWorkflowFile:
-    """`shipping.json`, or `shipping=changed.json`."""
+    """Read a `--child` value: `shipping.json` or `shipping=changed.json`."""
     workflow_id, equals, path = text.partition("=")
     return (
         read_changed_workflow(path, workflow_id)
@@ -103,7 +103,7 @@ def read_child(text: str) -> ChangedWorkflowFile:
 
 
 def parse_mock_responses(pairs: Mapping[str, Any] | None) -> tuple[MockResponse, ...]:
-    """Of `risk=…` and `risk[2]=…`; those for one round come first. Raises click.BadParameter."""
+    """Parse `risk=…` and `risk[2]=…`, with round-specific responses first. Raises `click.BadParameter`."""
     answers = []
     for name, value in (pairs or {}).items():
         try:

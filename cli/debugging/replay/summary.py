@@ -1,4 +1,4 @@
-"""The summary of `replay` for people. Pure; whatever comes from a recording is escaped."""
+"""Formats the text summary of `replay`. Pure. All text from a recording is escaped."""
 
 from __future__ import annotations
 
@@ -41,12 +41,12 @@ _KINDS: Final = {
 _VALUE_WIDTH: Final = 30
 _ONE_VALUE_WIDTH: Final = 60
 _TEXT_WIDTH: Final = 300
-_ALIGNED_WIDTH: Final = 60  # a longer reason does not push the examples of all lines aside
+_ALIGNED_WIDTH: Final = 60  # longer reasons are ignored when aligning the examples
 _DIFFERENCES_SHOWN: Final = 30
 
 
 def summary_lines(tally: ReplayTally, against: Sequence[str], isolation: Isolation | None) -> Iterator[str]:
-    """`against`: the files and modules that were tried."""
+    """Yield the summary. `against` lists the files and modules that were tested."""
     yield escape_unprintable(_heading(tally, against))
     groups = tally.groups()
     count_width = len(f"{tally.total:,}")
@@ -94,7 +94,7 @@ def _reason(group: ReplayOutcomeGroup, *, is_alone: bool) -> str:
 
 
 def _all_differences(verdict: ReplayVerdict) -> Iterator[str]:
-    """Of the only execution, unless the summary has said all."""
+    """List the differences of a single execution, unless its summary line already shows everything."""
     differences = verdict.differences
     if sum(max(1, len(each.fields)) for each in differences) < 2:
         return

@@ -1,4 +1,4 @@
-"""What all replays of a command have come to, in memory that does not grow with their number. Pure."""
+"""Aggregates the results of all replays in bounded memory. Pure."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from node.features.debugging.replay.verdicts import ReplayDifference, ReplayVerd
 T = TypeVar("T")
 
 groups_max: Final = 20
-"""Lines of a summary for one outcome; what begins at further steps is counted in one more."""
+"""The most summary lines per outcome. Further causes are counted together in one extra line."""
 names_max: Final = 1000
-"""Workflows, step types and the like that a summary knows of."""
+"""The most workflows, step types or other names that a summary tracks."""
 
 OUTCOMES: Final[tuple[VerdictOutcome, ...]] = get_args(VerdictOutcome)
 _KINDS: Final = {"asks_otherwise": ("asks_otherwise", "asks_anew", "asks_no_more", "signal_unread")}
@@ -26,7 +26,7 @@ _NUMBER: Final = re.compile(r"\b[0-9]+\b")
 
 @dataclass(slots=True)
 class ReplayOutcomeGroup:
-    """Executions with one outcome, for one reason; `example` and the rest are those of the first of them."""
+    """Executions with the same outcome and cause. `example` and the details come from the first of them."""
 
     outcome: VerdictOutcome
     example: str
@@ -38,14 +38,14 @@ class ReplayOutcomeGroup:
 
 
 class ReplayTally:
-    """Fed with each verdict."""
+    """Accumulates the verdicts of one command."""
 
     def __init__(self) -> None:
         self.counts: Counter[VerdictOutcome] = Counter()
         self.first: ReplayVerdict | None = None
         self.workflows: set[tuple[str, int | None]] = set()
         self.changed: set[str] = set()
-        """See `Done.changed`."""
+        """The union of `ReplayJobResult.changed`."""
         self.answered: set[str] = set()
         self.not_run: set[str] = set()
         self.renamed: set[tuple[str, str]] = set()
@@ -60,21 +60,21 @@ class ReplayTally:
 
     @property
     def total(self) -> int:
-        """Executions."""
+        """The number of executions."""
         return self.counts.total()
 
     @property
     def replayed(self) -> int:
-        """Those that were compared with their recording."""
+        """The number of executions that were compared with their recording."""
         return self.total - self.counts["not_recorded"] - self.counts["not_replayed"]
 
     @property
     def is_all_same(self) -> bool:
-        """But for those without a recording, of which no change is the cause; one at least."""
+        """Whether at least one execution matched and none differed. Those without a recording are ignored."""
         return 0 < self.counts["same"] == self.total - self.counts["not_recorded"]
 
     def add(self, name: str, result: ReplayJobResult) -> None:
-        """`name`: of the execution, for people."""
+        """Count one result. `name` is the execution's display name."""
         verdict = result.verdict
         self.counts[verdict.outcome] += 1
         self.first = self.first or verdict
@@ -91,7 +91,7 @@ class ReplayTally:
         self._group_of(name, verdict).count += 1
 
     def groups(self) -> list[ReplayOutcomeGroup]:
-        """By outcome, and in each the biggest first."""
+        """Return the groups by outcome, largest first within each."""
         return [
             group
             for groups in self._groups.values()
@@ -114,7 +114,7 @@ class ReplayTally:
 
 
 def _deciding_difference(verdict: ReplayVerdict) -> ReplayDifference | None:
-    """The first of those that have made its outcome."""
+    """Return the first difference that caused the verdict's outcome."""
     kinds = _KINDS.get(verdict.outcome, (verdict.outcome,))
     differences = () if verdict.outcome == "same" else verdict.differences
     return next((each for each in differences if each.kind in kinds), next(iter(differences), None))

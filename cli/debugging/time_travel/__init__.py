@@ -1,5 +1,6 @@
-"""`thaiyyal-node debug`: stepping through an execution (docs/debugging.md).
+"""`thaiyyal-node debug`: steps through the events of an execution (docs/debugging.md).
 
-Pure: `orders.py` reads what is typed, `places.py` finds the event that a move leads to, `wording.py` makes lines of
-answers. `stepper.py` knows where one is and asks the node; `dialogue.py` has the terminal, or the pipe.
+Start with `repl.py`, which reads from the terminal or a pipe, and `stepper.py`, which tracks the position and queries
+the node. Three modules are pure: `command_parser.py` parses the input, `navigation.py` finds the target event, and
+`formatting.py` formats responses. `bundle_client.py` serves the same queries from a debug bundle.
 """

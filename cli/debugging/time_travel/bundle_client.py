@@ -1,4 +1,4 @@
-"""A bundle, asked as a node is: the client's own objects and errors, with no node anywhere."""
+"""Queries a debug bundle like a node, with the client's own result and error types."""
 
 from __future__ import annotations
 
@@ -41,11 +41,14 @@ T = TypeVar("T")
 
 
 class BundleClient:
-    """A `Recorded`. It owns a process from its first call to `close`; a call that is cancelled ends what it computes.
-    Calls may come from one event loop after another. Answers have `stand_ins` where not all values are real."""
+    """A `TimeTravelSource` backed by a bundle.
+
+    It owns a process from the first call until `close`. Cancelling a call stops its computation. Successive calls may
+    come from different event loops. Responses have `stand_ins` set if some values are placeholders.
+    """
 
     def __init__(self, bundle: DebugBundle, sources: Mapping[str, RecordingSource] | None = None) -> None:
-        """`sources`: in the place of the bundle's own, those that a replay of it has made."""
+        """Create a client. `sources`, if given, are the recordings of a replay, which replace the bundle's own."""
         self.bundle = bundle
         self._sources = sources
         self._process: BundleProcess | None = None
@@ -58,17 +61,17 @@ class BundleClient:
         self.close()
 
     def close(self) -> None:
-        """A later call starts another process."""
+        """Kill the process. A later call starts a new one."""
         process, self._process = self._process, None
         if process is not None:
             process.kill()
 
     async def get(self, execution_id: str) -> Execution:
-        """As it was when the bundle was made."""
+        """Return the execution as it was when the bundle was exported."""
         return await self._request(BundleExecutionRequest(execution_id), parse_execution)
 
     async def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:
-        """See Client."""
+        """See `Client.history`."""
         events: list[Event] = []
         while True:
             request = BundleEventsRequest(execution_id, after + len(events))
@@ -85,21 +88,21 @@ class BundleClient:
         path: Sequence[int] | None = None,
         step: str | None = None,
     ) -> ExecutionSnapshot:
-        """See Client."""
+        """See `Client.at`."""
         position = _position({"at": None if seq == "last" else seq, "path": path, "step": step})
         return await self._request(StateAtEventJob(execution_id, *position), parse_snapshot)
 
     async def evaluate(
         self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[EvaluationScope]
     ) -> Evaluation:
-        """See Client."""
+        """See `Client.evaluate`."""
         kind = FindFirstEventJob if first else EvaluateJob
         return await self._request(kind(execution_id, expression, *_position(where)), parse_evaluation)
 
     async def origin(
         self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]
     ) -> ValueLineage:
-        """See Client."""
+        """See `Client.origin`."""
         request = LineageJob(execution_id, expression, *_position(where))
         return await self._request(
             request, lambda answer: replace(parse_lineage(answer["origin"]), raw=answer)

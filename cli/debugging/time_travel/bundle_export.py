@@ -1,4 +1,4 @@
-"""`debug --export`: an execution out of its cluster, into a file."""
+"""`debug --export`: exports an execution from a cluster to a file."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ def export_to(
     replaces: bool,
     as_json: bool,
 ) -> None:
-    """`path` `-`: to standard output. The node is asked, and so records an export, only when keys and file will do."""
+    """Export a bundle to `path`, or to standard output for `-`.
+
+    The keys and the file are checked first, because the node records every export request in the audit log.
+    """
     if path == "-" and (as_json or sys.stdout.isatty()):
         raise exits.Stop("`--export -` is for a pipe, and goes without --json: name a file", exits.USAGE)
     recipients = parse_recipients(keys)

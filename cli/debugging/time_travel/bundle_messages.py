@@ -1,4 +1,4 @@
-"""What people are told of a bundle: when they have made it, and when they open it. Pure."""
+"""The messages shown when a debug bundle is exported or opened. Pure."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _left_out_max: Final = 3
 
 
 def export_summary_line(path: str, bundle: DebugBundle, *, size: int, keys: int) -> str:
-    """What is in a file that is about to be sent. `keys`: those that it is sealed for."""
+    """Summarize an exported file before the user shares it. `keys` is the number of keys it is encrypted for."""
     record, children = decode_execution(bundle.sources[bundle.id].record), len(bundle.sources) - 1
     name = (record.workflow_id or bundle.id) + (
         f" v{record.workflow_version}" if record.workflow_version else ""
@@ -33,7 +33,7 @@ def export_summary_line(path: str, bundle: DebugBundle, *, size: int, keys: int)
 
 
 def export_summary_json(path: str, bundle: DebugBundle, *, size: int, keys: int) -> dict[str, Any]:
-    """The same for programs."""
+    """Return the export summary for `--json`."""
     return {
         "file": path,
         "bytes": size,
@@ -48,7 +48,7 @@ def export_summary_json(path: str, bundle: DebugBundle, *, size: int, keys: int)
 
 
 def omission_lines(bundle: DebugBundle) -> list[str]:
-    """What its maker could not put in."""
+    """List the children and values that the exporting user could not include."""
     lines = [f"child {id} is not in it: {why}" for id, why in list(bundle.left_out.items())[:_left_out_max]]
     if len(bundle.left_out) > _left_out_max:
         lines.append(f"nor are {len(bundle.left_out) - _left_out_max:,} more children")
@@ -58,7 +58,7 @@ def omission_lines(bundle: DebugBundle) -> list[str]:
 
 
 def bundle_notice_lines(path: str, bundle: DebugBundle) -> list[str]:
-    """What one has to know before believing what it shows."""
+    """Return a bundle's provenance and caveats, such as placeholders and edits."""
     lines = [f"{path}: execution {bundle.id}, exported at {time_text(bundle.made_at)} by {bundle.version}"]
     if bundle.has_placeholders:
         lines.append(

@@ -1,7 +1,7 @@
-"""The process in which the moments of a bundle are computed: a fork of the command, bounded as that of a leader is.
+"""The forked process that runs jobs on a bundle, under the same limits as the leader's job processes.
 
-Whatever a foreign file or an expression makes it do ends with its memory, with its processor time, or by a kill. A
-request is its length and msgpack; an answer is its length, whether it is one, and JSON.
+A memory limit, a CPU limit or a kill stops whatever an untrusted file or expression makes it do. A request is a length
+and msgpack. A response is a length, a success flag and JSON.
 """
 
 from __future__ import annotations
@@ -32,16 +32,16 @@ from node.features.debugging.bundles.format.bundle import DebugBundle
 from node.features.debugging.bundles.format.reader import BundleRecordingReader, timeline_timeout_error
 from node.framing import HEAD_BYTES, encode_frame
 
-_FRAMES_MAX: Final = 4000  # noting what an expression reads takes several times the frames of evaluating it
+_FRAMES_MAX: Final = 4000  # tracing an expression needs several times the frames of evaluating it
 _PIECE_BYTES: Final = 256 * 1024
 _decode: Final = msgspec.msgpack.Decoder(BundleRequest).decode
 
 
 class BundleProcess:
-    """Owner of one such process. It is bound to no event loop, and takes one request at a time."""
+    """Owns one forked process. It is not tied to an event loop, and handles one request at a time."""
 
     def __init__(self, bundle: DebugBundle, sources: Mapping[str, RecordingSource] | None) -> None:
-        """Raises Unavailable."""
+        """Fork the process. Raises `Unavailable`."""
         try:
             self._socket, theirs = socket.socketpair()
             with theirs:
@@ -53,7 +53,9 @@ class BundleProcess:
         self._socket.setblocking(False)
 
     async def send_request(self, request: BundleRequest) -> tuple[bool, bytes]:
-        """See `answered`. After any exception it has to be ended. Raises TooLarge, Unavailable."""
+        """Return the result of `handle_request`. Raises `TooLarge` or `Unavailable`. Call `kill` after any
+        exception.
+        """
         try:
             await asyncio.get_running_loop().sock_sendall(self._socket, encode_frame(request))
             head = await self._receive(HEAD_BYTES + 1)
@@ -62,7 +64,7 @@ class BundleProcess:
             raise _error_for_signal(self.kill()) from None
 
     def kill(self) -> int:
-        """Whatever it is doing. The signal that it has ended by, or 0."""
+        """Kill the process, and return the signal that ended it, or 0."""
         pid, self._pid = self._pid, None
         self._socket.close()
         if pid is not None:
@@ -94,7 +96,7 @@ def _error_for_signal(by: int) -> ThaiyyalError:
 
 
 class _TimeLimitedReader(BundleRecordingReader):
-    """Timelines have their own time, and do not use up that of a job."""
+    """Gives timelines their own CPU time limit, separate from the job's."""
 
     def timeline(self, id: str) -> Timeline:
         if self.has_computed(id):
@@ -111,7 +113,7 @@ class _TimeLimitedReader(BundleRecordingReader):
 
 
 def _serve(own: socket.socket, reader: BundleRecordingReader) -> NoReturn:
-    """Until the command closes its end, or is gone."""
+    """Serve requests until the parent closes its socket or exits."""
     try:
         _confine(own.fileno())
         requests = own.makefile("rb")
@@ -126,14 +128,14 @@ def _serve(own: socket.socket, reader: BundleRecordingReader) -> NoReturn:
 
 
 def _confine(descriptor: int) -> None:
-    """It keeps nothing of the command open, and Ctrl-C is for the command."""
+    """Close the inherited files, apply the limits, and leave Ctrl-C to the parent."""
     signal.set_wakeup_fd(-1)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGPROF, signal.SIGVTALRM):
         signal.signal(number, signal.SIG_DFL)
     gc.freeze()
     gc.set_threshold(50_000)
-    logging.disable()  # what `log` steps say
+    logging.disable()  # silence `log` steps
     nowhere = os.open(os.devnull, os.O_RDWR)
     for standard in {0, 1, 2} - {descriptor}:
         os.dup2(nowhere, standard)
@@ -141,6 +143,6 @@ def _confine(descriptor: int) -> None:
     os.closerange(max(3, descriptor + 1), os.sysconf("SC_OPEN_MAX"))
     sys.setrecursionlimit(_FRAMES_MAX)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    with contextlib.suppress(OSError, ValueError):  # the system does not tell, or has a lower bound already
+    with contextlib.suppress(OSError, ValueError):  # no /proc, or a lower limit is already set
         has = int(Path("/proc/self/statm").read_text().split()[0]) * resource.getpagesize()
         resource.setrlimit(resource.RLIMIT_AS, (has + limits.memory_bytes_max,) * 2)

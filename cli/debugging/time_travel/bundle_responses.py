@@ -1,4 +1,4 @@
-"""What a node would answer about the executions of a bundle, as its JSON: by its jobs, and its rendering."""
+"""Computes the JSON responses that a node would send for a bundle's executions, with the node's own code."""
 
 from __future__ import annotations
 
@@ -25,18 +25,18 @@ from node.features.debugging.time_travel.queries import (
 from node.features.debugging.time_travel.render import evaluation_json, lineage_json, state_at_event_json
 
 EVENTS_PER_PAGE: Final = 10_000
-_MASKS_MAX: Final = 5  # in the text of an error
+_MASKS_MAX: Final = 5  # listed in an error message
 _ASK_FOR_LESS: Final = "ask for a part of the value"
 
 
 class BundleExecutionRequest(Struct, frozen=True, tag=True, tag_field="job"):
-    """As it was when the bundle was made."""
+    """Requests the execution as it was when the bundle was exported."""
 
     id: str
 
 
 class BundleEventsRequest(Struct, frozen=True, tag=True, tag_field="job"):
-    """A page of its history."""
+    """Requests one page of an execution's history."""
 
     id: str
     after: int
@@ -53,7 +53,7 @@ BundleRequest = (
 
 
 def handle_request(reader: BundleRecordingReader, request: BundleRequest) -> tuple[bool, bytes]:
-    """(True, the answer), or (False, a problem). Whatever the bundle has in it, nothing is raised."""
+    """Return (True, response) or (False, problem). This never raises, whatever the bundle contains."""
     reader.masked.clear()
     failure: ThaiyyalError
     try:
@@ -75,7 +75,7 @@ def handle_request(reader: BundleRecordingReader, request: BundleRequest) -> tup
 
 
 def problem_of(error: ThaiyyalError) -> dict[str, Any]:
-    """Without advice that is about a cluster."""
+    """Return the error's problem object without its advice, which assumes a cluster."""
     return problem_object(error) | {"what_to_do": ""}
 
 

@@ -1,6 +1,6 @@
-"""What is typed in the dialogue, as orders. Pure.
+"""Parses the lines typed in the debugger into commands. Pure.
 
-A line whose first word is a command is that command; any other is an expression.
+A line that does not start with a command name is an expression.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ _NAMED: Final = re.compile(rf"""(?:"([^"]+)"|'([^']+)'|(.+?)) *((?:\[{_NUMBER}\]
 
 
 class DebugCommandError(Exception):
-    """A line is no order, or there is nothing where it leads; the text says what to type."""
+    """Raised when a command is invalid or its target does not exist. The message suggests what to type."""
 
 
 @dataclass(frozen=True, slots=True)
 class StepTarget:
-    """A step, with as much of its round as was given: `discount[2]`."""
+    """A step, with as much of its round path as the user gave: `discount[2]`."""
 
     step: str
     path: tuple[int, ...] = ()
@@ -48,35 +48,35 @@ class StepTarget:
 
 @dataclass(frozen=True, slots=True)
 class MoveCommand:
-    """So many events on; back if negative."""
+    """Moves forward by a number of events, or backward if it is negative."""
 
     by: int
 
 
 @dataclass(frozen=True, slots=True)
 class GotoCommand:
-    """None: the last event."""
+    """Goes to an event or a step. None means the last event."""
 
     target: int | StepTarget | None
 
 
 @dataclass(frozen=True, slots=True)
 class IntoCommand:
-    """A number is a round of the loop at hand; None: whatever is at hand."""
+    """Enters a round or child execution. A number is a round of the current loop, and None is the current step."""
 
     target: int | StepTarget | None
 
 
 @dataclass(frozen=True, slots=True)
 class ShowCommand:
-    """None: the whole moment."""
+    """Shows one step, or the whole state if `target` is None."""
 
     target: StepTarget | None
 
 
 @dataclass(frozen=True, slots=True)
 class ExpressionCommand:
-    """Something about an expression; `value`: it stands alone on its line."""
+    """A command that takes an expression. `value` means that the line is only the expression."""
 
     what: Literal["value", "print", "first", "origin"]
     expression: str
@@ -84,14 +84,14 @@ class ExpressionCommand:
 
 @dataclass(frozen=True, slots=True)
 class ForkCommand:
-    """`arguments` as a shell would give them."""
+    """Forks the execution. `arguments` are split as by a shell."""
 
     arguments: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class ResumeCommand:
-    """For steps that are held at breakpoints; `target` None: whatever is. `value`: JSON or `@FILE`, as it was typed."""
+    """Continues or skips paused steps. A `target` of None means any. `value` is JSON or `@FILE`, as typed."""
 
     what: Literal["continue", "skip"]
     target: StepTarget | None
@@ -99,7 +99,7 @@ class ResumeCommand:
 
     @property
     def option(self) -> str:
-        """That gives `value`."""
+        """The name of the option that supplies `value`."""
         return "--input" if self.what == "continue" else "--value"
 
 
@@ -116,7 +116,7 @@ DebugCommand = (
 
 
 def parse_command(line: str) -> DebugCommand:
-    """Of a line that is not empty. Raises CannotDo."""
+    """Parse a non-empty line. Raises `DebugCommandError`."""
     word, *others = line.split(None, 1)
     rest = others[0].strip() if others else ""
     match _ALIASES.get(word, word):
@@ -152,12 +152,12 @@ def parse_command(line: str) -> DebugCommand:
 
 
 def suggest_command(expression: str) -> str | None:
-    """The command that may have been meant by what has failed as an expression."""
+    """Return the command that a failed expression may be a misspelling of."""
     return next(iter(difflib.get_close_matches(expression.split()[0], HELP, n=1, cutoff=0.74)), None)
 
 
 def step_result_hint(expression: str, steps: Iterable[str]) -> str | None:
-    """What to type in place of an expression that begins with the id of a step: `discount[2].total`."""
+    """Return a hint for an expression that starts with a bare step ID, such as `discount[2].total`."""
     found = re.match(rf"(\w+)((?:\[{_NUMBER}\])*)", expression)
     if found is None or found[1] not in steps:
         return None
@@ -166,7 +166,7 @@ def step_result_hint(expression: str, steps: Iterable[str]) -> str | None:
 
 
 def parse_step_target(text: str) -> StepTarget:
-    """`charge`, `discount[2]`, `"12"[0]`. Raises CannotDo."""
+    """Parse a step such as `charge`, `discount[2]` or `"12"[0]`. Raises `DebugCommandError`."""
     found = _NAMED.fullmatch(text)
     if found is None:
         raise DebugCommandError("name a step, such as charge or discount[2]")
@@ -174,7 +174,7 @@ def parse_step_target(text: str) -> StepTarget:
 
 
 def parse_round_path(text: str) -> tuple[int, ...]:
-    """A round as an option has it: `2`, `2,0`, `2.0` or `[2][0]`. Raises ValueError."""
+    """Parse a round such as `2`, `2,0`, `2.0` or `[2][0]`. Raises `ValueError`."""
     if not re.fullmatch(rf"(?:{_NUMBER}(?:[.,]{_NUMBER})*)?|(?:\[{_NUMBER}\])+", text):
         raise ValueError(
             f"{text!r} is no round: give numbers from 0, the outermost loop first, such as 2 or 2,0"
@@ -183,7 +183,7 @@ def parse_round_path(text: str) -> tuple[int, ...]:
 
 
 def completions(before: str, begun: str, *, steps: Iterable[str], inputs: Iterable[str]) -> list[str]:
-    """What the word `begun` may become; `before` is the line up to it."""
+    """Return the completions of `begun`. `before` is the part of the line that precedes it."""
     words = before.split()
     if len(words) == 1 and words[0] in ("goto", "into", "show", "continue", "skip"):
         known = [f'"{step}"' if step.isdigit() or step == "last" else step for step in steps]
@@ -195,7 +195,7 @@ def completions(before: str, begun: str, *, steps: Iterable[str], inputs: Iterab
 
 
 def field_of(of: str, name: str) -> str:
-    """`node.total`, or `node["my step"]`."""
+    """Return the expression that reads a field, such as `node.total` or `node["my step"]`."""
     return (
         f"{of}.{name}"
         if name.isascii() and name.isidentifier()
@@ -204,7 +204,7 @@ def field_of(of: str, name: str) -> str:
 
 
 def _parse_resume(bare: ResumeCommand, rest: str) -> ResumeCommand:
-    """The value is the rest of the line: JSON needs no quotes around it, and may have those of a shell."""
+    """Parse the arguments of `continue` or `skip`. The value is the rest of the line, with optional shell quotes."""
     found = re.fullmatch(r"(.*?)(?:(?:^|\s)(--[a-z]+)(?:[=\s](.*))?)?", rest, re.DOTALL)
     assert found is not None, "any text is a name"
     name, option, value = found[1].strip(), found[2], (found[3] or "").strip()

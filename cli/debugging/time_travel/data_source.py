@@ -1,4 +1,4 @@
-"""Whom one asks about recorded executions: a `Client` is one, and `OfBundle` (of_bundle.py) another."""
+"""The interface for querying recorded executions, implemented by `Client` and `BundleClient`."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ T = TypeVar("T")
 
 
 class TimeTravelSource(Protocol):
-    """See the methods of `Client`. All raise ClientError."""
+    """The time travel methods of `Client`. All raise `ClientError`."""
 
     async def get(self, execution_id: str) -> Execution:
-        """As it is by now."""
+        """Return the execution's latest state."""
 
     async def history(self, execution_id: str, *, after: int = 0) -> Sequence[Event]:
-        """Its events so far."""
+        """Return the execution's events so far."""
 
     async def at(
         self,
@@ -39,17 +39,17 @@ class TimeTravelSource(Protocol):
         path: Sequence[int] | None = None,
         step: str | None = None,
     ) -> ExecutionSnapshot:
-        """As it was after an event."""
+        """Return the execution's state after an event."""
 
     async def evaluate(
         self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[EvaluationScope]
     ) -> Evaluation:
-        """What an expression gives there."""
+        """Evaluate an expression at an event."""
 
     async def origin(
         self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]
     ) -> ValueLineage:
-        """Where that came from."""
+        """Return the lineage of an expression's value."""
 
 
 def query_source(
@@ -57,14 +57,14 @@ def query_source(
     bundle: TimeTravelSource | None,
     query: Callable[[TimeTravelSource], Coroutine[Any, Any, T]],
 ) -> T:
-    """Run one question against the bundle; without one, against the first node that answers."""
+    """Run a query against the bundle or, without one, against the first node that responds."""
     with guard_malformed_bundle(bundle):
         return call_node(addresses, query) if bundle is None else asyncio.run(query(bundle))
 
 
 @contextlib.contextmanager
 def guard_malformed_bundle(bundle: TimeTravelSource | None) -> Iterator[None]:
-    """Around what reads its answers: the events of a file may lack what those of a node always have."""
+    """Turn unexpected errors into a message, because a bundle's events may lack fields that a node always sends."""
     try:
         yield
     except (DebugCommandError, ClientError, OSError):

@@ -1,7 +1,7 @@
-"""Answers as lines for people. Pure.
+"""Formats debugger responses as lines of text. Pure.
 
-`width` is that of the terminal: values are shortened to it. None: only those of an origin are. Whatever a node has sent
-is text: no control character of it reaches the screen.
+Values are truncated to the terminal's `width`. If it is None, only lineage values are truncated. Control characters
+sent by a node never reach the screen.
 """
 
 from __future__ import annotations
@@ -17,25 +17,23 @@ from cli.ui.output import SYMBOLS, abbreviate_list, event_detail_text, json_text
 from thaiyyal.api.debugging.time_travel import ExecutionSnapshot, StepValues, ValueChange, ValueLineage
 from thaiyyal.client import ApiError, Execution, NotRecorded, Step
 
-_EVENT_COLUMNS: Final = 36  # of an event with its step: what has changed stands one below the other
+_EVENT_COLUMNS: Final = 36  # width of the event and step, so that changes line up
 _LABEL_COLUMNS: Final = 10
 _FROM_OUTSIDE: Final = frozenset({"answer", "signal", "given", "edited", "error"})
 _listed_max: Final = 12  # changes of an event
-_rounds_max: Final = 5  # of a step in a loop
-_detail_lines_max: Final = 4  # lines below an event that one has moved to
-_value_columns_min: Final = 12  # less says nothing
-_lineage_columns: Final = (
-    120  # without a screen an origin is laid out as for so many: it has the same value often
-)
+_rounds_max: Final = 5  # rounds listed per step
+_detail_lines_max: Final = 4  # lines below the event after a move
+_value_columns_min: Final = 12  # anything narrower is useless
+_lineage_columns: Final = 120  # used without a terminal, since lineage often repeats values
 
 
 def format_step(step: str | None, path: Sequence[int]) -> str:
-    """`discount[2]`."""
+    """Format a step and its round, as in `discount[2]`."""
     return (step or "") + "".join(f"[{index}]" for index in path)
 
 
 def escape_unprintable(text: str) -> str:
-    """On one line; what cannot be seen, or would steer the terminal, as JSON writes it."""
+    """Return the text on one line, with invisible and control characters escaped as in JSON."""
     if text.isprintable():
         return text
     return "".join(
@@ -45,13 +43,13 @@ def escape_unprintable(text: str) -> str:
 
 
 def fit_to_width(text: str, width: int | None) -> str:
-    """Escaped, and no wider than this."""
+    """Escape the text and truncate it to `width`."""
     text = escape_unprintable(text if width is None else text[: 4 * width + 1])
     return text if width is None or cell_len(text) <= width else set_cell_size(text, max(0, width - 1)) + "…"
 
 
 def heading(now: Execution, state: ExecutionSnapshot) -> list[str]:
-    """`order v4 · failed at charge · 57 events`, and what of them cannot be shown."""
+    """Return a heading such as `order v4 · failed at charge · 57 events`, and note events that cannot be shown."""
     name = (now.workflow_id or now.id) + (f" v{now.workflow_version}" if now.workflow_version else "")
     status: str = now.status
     if now.error is not None and now.error.node:
@@ -64,7 +62,7 @@ def heading(now: Execution, state: ExecutionSnapshot) -> list[str]:
 
 
 def recording_limit_text(last_event: int, exact_until: int | None) -> str:
-    """Why no more can be shown."""
+    """Explain why later events cannot be shown."""
     shown = f"events 1 to {last_event} can be shown" if last_event else "no event can be shown"
     if exact_until is not None:
         return f"{shown}: computed again, event {exact_until} comes out otherwise than the history has it"
@@ -74,7 +72,7 @@ def recording_limit_text(last_event: int, exact_until: int | None) -> str:
 
 
 def event_lines(state: ExecutionSnapshot, width: int | None) -> list[str]:
-    """`31  step_completed discount[2]   total: 12 → -3`; where that does not fit, a line for each change."""
+    """Format an event as `31  step_completed discount[2]   total: 12 → -3`, or with a line per change if too wide."""
     what, note = _event_text(state)
     details = [_change_text(change, state, state.event.step, width) for change in state.changed]
     details = [escape_unprintable(text) for text in (note, *details) if text]
@@ -87,7 +85,7 @@ def event_lines(state: ExecutionSnapshot, width: int | None) -> list[str]:
 
 
 def value_lines(value: Any) -> list[str]:
-    """A whole value; one that is not short is indented."""
+    """Format a complete value, indented unless it is short."""
     text = json_text(value)
     return [
         escape_unprintable(line)
@@ -96,12 +94,11 @@ def value_lines(value: Any) -> list[str]:
 
 
 def one_line_value(value: Any, width: int | None) -> str:
-    """A value on one line."""
     return fit_to_width(json_text(value) if width is None else value_text(value, width=4 * width + 1), width)
 
 
 def state_lines(state: ExecutionSnapshot, width: int | None) -> list[str]:
-    """Everything at an event."""
+    """Format the complete state at an event."""
     execution = state.execution
     rows = [("status", f"{execution.status} at {state.event.time}")]
     if execution.error is not None:
@@ -127,7 +124,7 @@ def state_lines(state: ExecutionSnapshot, width: int | None) -> list[str]:
 
 
 def step_lines(values: StepValues, width: int | None) -> list[str]:
-    """What a step got and gave."""
+    """Format a step's inputs and output."""
     edited = ", with an input that somebody has edited" if values.edited else ""
     rows = [("step", format_step(values.step, values.path) + edited), *_pairs("got", values.got, width)]
     if values.has_result:
@@ -140,13 +137,13 @@ def step_lines(values: StepValues, width: int | None) -> list[str]:
 
 
 def pending_input_lines(values: StepValues, width: int | None) -> list[str]:
-    """What a step that has not run would get."""
+    """Format the inputs that a step would receive if it ran."""
     got = _pairs("would get", values.got, width) or [("would get", "nothing of other steps")]
     return _labelled([("step", format_step(values.step, values.path)), *got], width)
 
 
 def lineage_lines(origin: ValueLineage, width: int | None) -> list[str]:
-    """A line for each value, below it those that it was made of."""
+    """Format a lineage tree, with each value's sources indented below it."""
     rows = list(_lineage_rows(origin, origin.execution, 0, width or _lineage_columns))
     column = min(max(cell_len(left) for left, _ in rows), (width or _lineage_columns) // 2)
     return [
@@ -156,7 +153,7 @@ def lineage_lines(origin: ValueLineage, width: int | None) -> list[str]:
 
 
 def masked_lines(response: Mapping[str, Any]) -> list[str]:
-    """What has to be known of an answer that was computed without some values."""
+    """Return a warning if the response was computed with masked values."""
     masks = response.get("masked")
     return (
         [escape_unprintable(f"computed with {abbreviate_list(masks)} in place of values that you do not see")]
@@ -166,14 +163,14 @@ def masked_lines(response: Mapping[str, Any]) -> list[str]:
 
 
 def help_lines() -> list[str]:
-    """The commands."""
+    """List the debugger's commands."""
     rows = [*HELP.values(), ("EXPR", "any other line: its value at this event")]
     column = max(len(usage) for usage, _ in rows)
     return [f"{usage:{column}}  {about}" for usage, about in rows]
 
 
 def api_error_lines(error: ApiError, expression: str | None, width: int | None) -> list[str]:
-    """What a node has refused; a wrong expression with a caret at its place."""
+    """Format an API error. An invalid expression gets a caret at the error's position."""
     if isinstance(error, NotRecorded):
         instead = "`thaiyyal-node history ID` and `thaiyyal-node get ID` show what is kept of every execution"
         if error.last_event:
@@ -201,7 +198,7 @@ def api_error_lines(error: ApiError, expression: str | None, width: int | None) 
 
 
 def _event_text(state: ExecutionSnapshot) -> tuple[str, str]:
-    """Which it is, and what it says beside that."""
+    """Return the event's label and its additional detail."""
     event = state.event
     what = escape_unprintable(f"{state.at}  {event.type} {format_step(event.step, event.path)}".rstrip())
     if state.path != event.path:
@@ -217,7 +214,7 @@ def _escape(character: str) -> str:
 
 
 def caret_lines(expression: str, position: int, width: int | None) -> list[str]:
-    """An expression, and below it a mark at this place."""
+    """Return an expression and, below it, a caret at `position`."""
     before, after = escape_unprintable(expression[:position]), expression[position:]
     if width is not None and cell_len(before) > width - 20:
         before = "…" + before[-(width // 4) :]
@@ -225,7 +222,7 @@ def caret_lines(expression: str, position: int, width: int | None) -> list[str]:
 
 
 def _change_text(change: ValueChange, state: ExecutionSnapshot, step: str | None, width: int | None) -> str:
-    """What is of the event's own `step` goes without its name; what is of another round says of which."""
+    """Format a change, omitting the name of the event's own `step`, and naming the round if it is another."""
     name, own = change.name, field_of("node", step or "")
     if change.path != state.path[: len(change.path)]:
         name += f" in {format_step('', change.path)}"
@@ -245,7 +242,7 @@ def _pairs(label: str, values: Mapping[str, Any], width: int | None) -> list[tup
 
 
 def _labelled(rows: Sequence[tuple[str, str]], width: int | None) -> list[str]:
-    """A label stands at the first of its rows."""
+    """Format rows, showing each label only on the first row of its group."""
     return [
         fit_to_width(f"{'' if at and rows[at - 1][0] == label else label:{_LABEL_COLUMNS}}{text}", width)
         for at, (label, text) in enumerate(rows)
@@ -263,7 +260,7 @@ def _rounds(state: ExecutionSnapshot) -> Iterator[str]:
 
 
 def _step_lines(state: ExecutionSnapshot, width: int | None) -> list[str]:
-    """Of a step in a loop: the round that is looked into, then those that are not over."""
+    """List the steps. For a step in a loop, the selected round has priority, then unfinished rounds."""
     by_id: dict[str, list[Step]] = {}
     for step in state.execution.steps or ():
         by_id.setdefault(step.id, []).append(step)
@@ -286,7 +283,8 @@ def _is_in_scope(step: Step, state: ExecutionSnapshot) -> bool:
 def _step_text(step: Step, state: ExecutionSnapshot, width: int | None) -> str:
     if _is_in_scope(step, state) and step.id in state.execution.node_results:
         return one_line_value(state.execution.node_results[step.id], width)
-    if step.error is not None and step.status != "completed":  # else it is of an attempt before the last
+    # otherwise the error is from an earlier attempt
+    if step.error is not None and step.status != "completed":
         return step.error.message
     if step.waits_for == "loop":
         return "for its rounds"
@@ -294,7 +292,7 @@ def _step_text(step: Step, state: ExecutionSnapshot, width: int | None) -> str:
 
 
 def _lineage_rows(line: ValueLineage, above: str, depth: int, width: int) -> Iterator[tuple[str, str]]:
-    """(value and label, text); `above` is the execution of the line above."""
+    """Yield (value and label, text) rows. `above` is the execution of the parent line."""
     value = one_line_value(line.value, max(_value_columns_min, width // 4)) if line.has_value else "?"
     label = format_step(line.step, line.path) if line.step and line.kind != "input" else line.name
     text = "" if line.text == label else line.text

@@ -1,6 +1,6 @@
-"""Where a move leads, by the history of an execution. Pure.
+"""Finds the event that a navigation command leads to, using the execution's history. Pure.
 
-`events` is always the history from its first event to the last that can be shown.
+`events` is always the history from the first event to the last that can be shown.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from thaiyyal.client import Event
 
 @dataclass(frozen=True, slots=True)
 class DebuggerPosition:
-    """After the event `at`, None: the last. Without `path` and `step` things are seen as the event's own step does.
+    """The position after event `at` (None: the last event).
 
-    `within`: the loop whose round moves stay in, with the path of that round.
+    `path` and `step` default to those of the event. `within` is the loop and round to which moves are confined.
     """
 
     execution: str
@@ -30,19 +30,19 @@ class DebuggerPosition:
 
 
 def events_of(events: Sequence[Event], step: StepTarget) -> list[Event]:
-    """Of a step in exactly this round."""
+    """Return the events of a step in exactly this round."""
     return [event for event in events if event.step == step.step and event.path == step.path]
 
 
 def events_within(events: Sequence[Event], round: StepTarget) -> list[Event]:
-    """Of one round of a loop, and of the rounds in it. Empty where the history only sums the loop up."""
+    """Return the events of a round and its nested rounds. The list is empty if the loop is summarized."""
     return [
         event for event in _events_during_loop(events, round) if event.path[: len(round.path)] == round.path
     ]
 
 
 def last_progress(events: Sequence[Event], round: StepTarget) -> Event | None:
-    """Where the loop of this round is summed up: the last event that counts its rounds."""
+    """Return the last progress event of the round's loop, if that loop is summarized."""
     candidates = reversed(_events_during_loop(events, round))
     return next(
         (event for event in candidates if (event.type, event.path) == ("loop_progress", round.path[:-1])),
@@ -51,19 +51,21 @@ def last_progress(events: Sequence[Event], round: StepTarget) -> Event | None:
 
 
 def event_with_all_rounds(events: Sequence[Event], progress: Event) -> int:
-    """The event that has all rounds of a loop whose last progress this is: one that has failed, or runs, has gone
-    on."""
+    """Return an event at which all of a loop's rounds are visible, given its last progress event.
+
+    A failed or running loop has continued past that event.
+    """
     return progress.seq if progress.detail.get("done") == progress.detail.get("items") else events[-1].seq
 
 
 def end_of_loop(events: Sequence[Event], round: StepTarget) -> Event | None:
-    """Of that which has this round; None: it has not ended."""
+    """Return the event that ended the round's loop, or None if it has not ended."""
     own = events_of(events, StepTarget(round.step, round.path[:-1]))
     return own[-1] if own and own[-1].type in ("step_completed", "step_failed") else None
 
 
 def move_within_round(events: Sequence[Event], round: StepTarget, at: int, by: int) -> int:
-    """The event so many on or back in a round, or as far as it goes. Raises CannotDo at its end."""
+    """Return the event up to `by` events away within a round. Raises `DebugCommandError` if already at its end."""
     seqs = [event.seq for event in events_within(events, round)]
     remaining = [seq for seq in seqs if seq > at] if by > 0 else [seq for seq in reversed(seqs) if seq < at]
     if not remaining:
@@ -74,8 +76,10 @@ def move_within_round(events: Sequence[Event], round: StepTarget, at: int, by: i
 
 
 def resolve_step(events: Sequence[Event], target: StepTarget, here: tuple[int, ...]) -> StepTarget:
-    """The step with its whole round. Of several that fit: the nearest to the round `here`, then the first. Raises
-    CannotDo for a step that the history does not have."""
+    """Return the step with its full round path, preferring the round nearest to `here`, then the first.
+
+    Raises `DebugCommandError` if the step is not in the history.
+    """
     if events_of(events, literal := StepTarget(format_step(target.step, target.path))):
         return literal  # its id has brackets
     paths = sorted({event.path for event in events if event.step == target.step})
@@ -93,23 +97,23 @@ def resolve_step(events: Sequence[Event], target: StepTarget, here: tuple[int, .
 
 
 def loop_summary_event(events: Sequence[Event], step: str) -> Event | None:
-    """The last event of a loop that has the step in its body, and too many rounds to tell of each."""
+    """Return the last progress event of a summarized loop that contains the step."""
     candidates = (event for event in reversed(events) if event.type == "loop_progress")
     return next((event for event in candidates if step in event.detail.get("steps", ())), None)
 
 
 def steps_in(events: Sequence[Event]) -> list[str]:
-    """Each once."""
+    """Return the distinct steps in the events."""
     return list(dict.fromkeys(event.step for event in events if event.step is not None))
 
 
 def is_loop(events: Sequence[Event], step: StepTarget) -> bool:
-    """Whether it has begun to make rounds. Those of an approval are what it has to tell."""
+    """Return whether the step has started rounds. The rounds of an approval are its notifications."""
     return any(map(_opens_rounds, events_of(events, step)))
 
 
 def enclosing_loop(events: Sequence[Event], path: tuple[int, ...], at: int) -> StepTarget:
-    """The round `path` with its loop: that which has begun last before the event `at`. Raises CannotDo."""
+    """Return the round `path` with the loop that started last before event `at`. Raises `DebugCommandError`."""
     for event in reversed(events[:at]):
         if event.path == path[:-1] and event.step is not None and _opens_rounds(event):
             return StepTarget(event.step, path)
@@ -117,19 +121,19 @@ def enclosing_loop(events: Sequence[Event], path: tuple[int, ...], at: int) -> S
 
 
 def child_of(events: Sequence[Event], step: StepTarget, at: int) -> str | None:
-    """The execution that a step had started last at an event; if none, that which it started next."""
+    """Return the last child that the step had started by event `at`, or else the next one it starts."""
     started = [(event.seq, child) for event in events_of(events, step) if (child := _child(event))]
     earlier = [child for seq, child in started if seq <= at]
     return earlier[-1] if earlier else started[0][1] if started else None
 
 
 def starter_of(events: Sequence[Event], child: str) -> Event | None:
-    """At which a step began to wait for this execution."""
+    """Return the event at which a step started to wait for this child execution."""
     return next((event for event in events if _child(event) == child), None)
 
 
 def _events_during_loop(events: Sequence[Event], round: StepTarget) -> Sequence[Event]:
-    """All events from the begin of the round's loop to its end."""
+    """Return all events from the start of the round's loop to its end."""
     own, end = events_of(events, StepTarget(round.step, round.path[:-1])), end_of_loop(events, round)
     return events[own[0].seq : None if end is None else end.seq] if own else ()
 
@@ -144,5 +148,5 @@ def _child(event: Event) -> str | None:
 
 
 def _common_depth(one: tuple[int, ...], other: tuple[int, ...]) -> int:
-    """How many loops, from the outermost on, two paths are in the same round of."""
+    """Return the length of the common prefix of two paths."""
     return sum(one[:depth] == other[:depth] for depth in range(1, min(len(one), len(other)) + 1))

@@ -1,4 +1,4 @@
-"""Steps of a live execution that are held at breakpoints: where the dialogue opens, and `continue` and `skip`."""
+"""Handles steps that are paused at breakpoints: the debugger's initial position, `continue` and `skip`."""
 
 from __future__ import annotations
 
@@ -18,18 +18,21 @@ from thaiyyal.api.debugging.time_travel import ExecutionSnapshot
 from thaiyyal.client import Client
 
 CHOICES: Final = "look; then: continue, continue --input VALUE, skip, or fork"
-_named_max: Final = 10  # held steps, each on its line
+_named_max: Final = 10  # paused steps listed, one per line
 
 
 def is_paused_at(last: ExecutionSnapshot) -> bool:
-    """Is this the present of an execution of which something is held?"""
+    """Return whether this is the latest event of an execution that has a paused step."""
     return last.at == last.events and bool(steps_at_breakpoints(last.execution))
 
 
 async def open_at_paused_step(
     client: Client, last: ExecutionSnapshot, width: int | None
 ) -> tuple[Stepper, list[str]]:
-    """Where `is_held_at`: at the first held step, and lines about all of them and what that one would get."""
+    """Return a stepper at the first paused step, and lines that list all paused steps and that step's inputs.
+
+    Requires `is_paused_at(last)`.
+    """
     paused = steps_at_breakpoints(last.execution)
     id, first = last.execution.id, paused[0]
     position = DebuggerPosition(id, last.at, first.path or None, first.id)
@@ -44,7 +47,7 @@ async def open_at_paused_step(
 
 
 def value_argument(command: ResumeCommand) -> dict[str, Any]:
-    """As the argument of its call; empty without one. Raises click's errors."""
+    """Return the command's value as a keyword argument, or {} if it has none. Raises click errors."""
     if command.value is None:
         return {}
     text = f"@{os.path.expanduser(command.value[1:])}" if command.value.startswith("@") else command.value
@@ -52,7 +55,7 @@ def value_argument(command: ResumeCommand) -> dict[str, Any]:
 
 
 async def edit_warning(client: Client, execution_id: str, command: ResumeCommand) -> str:
-    """Return the warning for `continue --input`, or "" if the edit cannot repeat a write. Raises CannotDo."""
+    """Return the warning for `continue --input`, or "" if it cannot repeat a write. Raises `DebugCommandError`."""
     paused = [
         StepTarget(step.id, step.path)
         for step in steps_at_breakpoints(await client.get(execution_id, steps=True))
@@ -66,7 +69,10 @@ async def edit_warning(client: Client, execution_id: str, command: ResumeCommand
 async def resume_or_skip(
     client: Client, execution_id: str, command: ResumeCommand, value: dict[str, Any]
 ) -> DebugReply:
-    """What is held by now counts, whatever event one is at. Raises CannotDo, and what the client raises."""
+    """Continue or skip the steps that are paused now, whichever event is selected.
+
+    Raises `DebugCommandError` or client errors.
+    """
     now = await client.get(execution_id, steps=True)
     paused = [StepTarget(step.id, step.path) for step in steps_at_breakpoints(now)]
     if not paused:
@@ -88,7 +94,7 @@ async def resume_or_skip(
 
 
 async def paused_source_warning(client: Client, origin: str) -> str:
-    """What has to be known of an origin that is held; "": it is not."""
+    """Return a warning if a fork's source execution still has paused steps, or "" otherwise."""
     paused = [
         StepTarget(step.id, step.path) for step in steps_at_breakpoints(await client.get(origin, steps=True))
     ]
@@ -101,7 +107,7 @@ async def paused_source_warning(client: Client, origin: str) -> str:
 
 
 def _select_steps(paused: list[StepTarget], command: ResumeCommand) -> list[StepTarget]:
-    """One, or all rounds of one step, or all."""
+    """Return the paused steps that a command targets: one, all rounds of one step, or all."""
     target, selected = command.target, paused
     if target is not None:
         literal = formatting.format_step(target.step, target.path)  # an id may have brackets

@@ -1,7 +1,7 @@
-"""Orders from a terminal, or from a pipe.
+"""Reads debugger commands from a terminal or a pipe.
 
-On a terminal a failure is told and the dialogue goes on. A script ends at its first failure: what follows would be
-done at the wrong event.
+On a terminal, an error is printed and the session continues. A script stops at its first error, because later commands
+would run at the wrong event.
 """
 
 from __future__ import annotations
@@ -43,23 +43,25 @@ from cli.ui.output import note, print_json_line
 from node.language.loading.source import encoding_of
 from thaiyyal.client import ApiError, ClientError, Unreachable, WaitsForAgreement
 
-_line_chars_max: Final = 1 << 20  # of a script; a node takes far less of an expression
+_line_chars_max: Final = 1 << 20  # per script line; a node accepts far shorter expressions
 
 
 def screen_width() -> int | None:
-    """None: the output goes to no screen."""
+    """Return the usable terminal width, or None if the output is not a terminal."""
     return max(20, shutil.get_terminal_size().columns - 1) if sys.stdout.isatty() else None
 
 
 def echo_lines(lines: Iterable[str]) -> None:
-    """On standard output."""
+    """Print lines to standard output."""
     for line in lines:
         click.echo(line)
 
 
 def script_lines(stream: io.BufferedReader) -> Iterator[str]:
-    """Each as soon as it has come, in whatever Unicode a shell or an editor writes; but for empty ones and comments.
-    Raises CannotDo."""
+    """Yield a script's lines as they arrive, skipping blank lines and comments.
+
+    The Unicode encoding is detected. Raises `DebugCommandError`.
+    """
     encoding, mark_length = encoding_of(stream.peek(4))
     stream.read(mark_length)
     text = io.TextIOWrapper(stream, encoding, errors="replace")
@@ -79,7 +81,7 @@ def script_lines(stream: io.BufferedReader) -> Iterator[str]:
 
 
 def report_failure(error: Exception, order: DebugCommand | None = None, steps: Collection[str] = ()) -> int:
-    """On standard error; the exit status that it stands for. `steps`: those that the order may have meant."""
+    """Print an error to standard error and return its exit status. `steps` is used for suggestions."""
     if isinstance(error, click.ClickException):
         lines, status = [formatting.escape_unprintable(error.format_message())], error.exit_code
     elif isinstance(error, WaitsForAgreement):
@@ -108,12 +110,12 @@ def report_failure(error: Exception, order: DebugCommand | None = None, steps: C
 
 
 class DebugRepl:
-    """With `as_json` each answer is one line of JSON, and nothing else is printed."""
+    """The debugger's command loop. With `as_json`, each response is one line of JSON, and nothing else is printed."""
 
     def __init__(
         self, addresses: list[str], stepper: Stepper, *, as_json: bool, bundle: TimeTravelSource | None = None
     ) -> None:
-        """`bundle`: it is asked, and no node."""
+        """Create the loop. If `bundle` is given, it is queried instead of a node."""
         self._addresses = addresses
         self._bundle = bundle
         self._stepper = stepper
@@ -122,7 +124,7 @@ class DebugRepl:
         take_standard_input()
 
     def run_interactive(self) -> None:
-        """With a person, until `quit` or Ctrl-D."""
+        """Prompt for commands until `quit` or Ctrl-D."""
         self._enable_line_editing()
         while True:
             try:
@@ -141,7 +143,7 @@ class DebugRepl:
                 return
 
     def run_script(self) -> int:
-        """The lines of standard input, but for empty ones and comments. The exit status."""
+        """Run the commands on standard input and return the exit status."""
         is_empty = True
         try:
             for line in script_lines(cast(io.BufferedReader, sys.stdin.buffer)):
@@ -156,7 +158,7 @@ class DebugRepl:
         return (self._run_line("show") or exits.OK) if is_empty else exits.OK
 
     def _run_line(self, line: str) -> int | None:
-        """Do what a line says, an empty one the last move. Its exit status; None: it ends the dialogue."""
+        """Run one line and return its exit status, or None to quit. An empty line repeats the last move."""
         debug_command, self._repeated = (None if line else self._repeated), None
         try:
             debug_command = debug_command or parse_command(line)
@@ -218,7 +220,7 @@ class DebugRepl:
         def command(**options: Any) -> None:
             if options["from_step"] is None and options["at"] is None:
                 options["at"] = self._stepper.state.at
-            if options["workflow"] is not None:  # no shell has read this line
+            if options["workflow"] is not None:  # no shell has expanded `~`
                 options["workflow"] = os.path.expanduser(options["workflow"])
             fork_request = ForkArguments(**options)
             try:
@@ -238,14 +240,14 @@ class DebugRepl:
         outer = click.get_current_context()
         try:
             context = command.make_context("fork", list(debug_command.arguments), parent=outer)
-        except click.exceptions.Exit:  # after its help
+        except click.exceptions.Exit:  # raised after --help
             return
         with context:
             command.invoke(context)
 
     def _warn_if_paused(self) -> None:
         origin = self._stepper.position.execution
-        with suppress(ClientError):  # the fork has started all the same
+        with suppress(ClientError):  # the fork has already started
             if text := call_node(
                 self._addresses,
                 lambda client: paused_steps.paused_source_warning(client, origin),
@@ -254,7 +256,7 @@ class DebugRepl:
                 note(text)
 
     def _in_round(self, fork_request: ForkArguments) -> ForkArguments:
-        """A STEP without its round is that of the present one."""
+        """Use the current round for a step that was given without one."""
         moment = self._stepper.state
         if fork_request.path is None:
             for step in moment.execution.steps or ():
@@ -263,7 +265,7 @@ class DebugRepl:
         return fork_request
 
     def _enable_line_editing(self) -> None:
-        """What was typed is kept in no file: expressions may hold what is marked."""
+        """Enable completion. No history file is written, because expressions may contain classified data."""
         try:
             import readline
         except ImportError:

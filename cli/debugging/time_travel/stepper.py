@@ -1,6 +1,6 @@
-"""Where one is in an execution, and what an order asks a node or a bundle from there.
+"""Tracks the debugger's position in an execution, and runs commands against a node or bundle.
 
-An order that fails, or is broken off, leaves one where one was.
+A command that fails or is interrupted leaves the position unchanged.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from thaiyyal.client import Event
 
 
 class DebugReply(NamedTuple):
-    """For people, and for programs."""
+    """A command's output, as text lines and as a JSON document."""
 
     lines: list[str]
     document: Mapping[str, Any]
 
 
 class Stepper:
-    """Owns the place, the way back out of rounds and children, and the histories that it has read."""
+    """Owns the position, the return stack for rounds and children, and the cached histories."""
 
     def __init__(self, position: DebuggerPosition, state: ExecutionSnapshot) -> None:
         self.position = replace(position, execution=state.execution.id, at=state.at)
@@ -45,7 +45,7 @@ class Stepper:
 
     @property
     def prompt(self) -> str:
-        """`31> `; within a round or another execution it says which."""
+        """The prompt, such as `31> `. It also names an entered round or another execution."""
         execution, within = self.state.execution, self.position.within
         words = (
             [execution.workflow_id or execution.id[-6:]] if execution.id != self._initial_execution else []
@@ -55,12 +55,12 @@ class Stepper:
 
     @property
     def steps(self) -> list[str]:
-        """Those that are known without asking."""
+        """The step IDs that are known without a request."""
         from_history = navigation.steps_in(self._histories.get(self.position.execution, ()))
         return [step.id for step in self.state.execution.steps or ()] + from_history
 
     async def heading(self, source: TimeTravelSource) -> list[str]:
-        """Of the execution as it is by now."""
+        """Return the heading for the execution's latest state."""
         return formatting.heading(await source.get(self.position.execution), self.state)
 
     async def execute(
@@ -68,7 +68,7 @@ class Stepper:
         source: TimeTravelSource,
         command: MoveCommand | GotoCommand | IntoCommand | ShowCommand | ExpressionCommand,
     ) -> DebugReply:
-        """Raises CannotDo, and ClientError."""
+        """Run a command. Raises `DebugCommandError` or `ClientError`."""
         match command:
             case MoveCommand(by):
                 return await self._move(source, by)
@@ -93,7 +93,7 @@ class Stepper:
         )
 
     async def out(self, source: TimeTravelSource) -> DebugReply:
-        """Back to where `into` was said; without that, to the loop or the execution around."""
+        """Return to where `into` was used, or else move to the enclosing loop or parent execution."""
         if self._return_stack:
             return await self._set_position(source, self._return_stack[-1], self._return_stack[:-1])
         if self.state.path:
@@ -188,7 +188,7 @@ class Stepper:
         raise DebugCommandError(f"{what} is no loop and has started no execution: `into STEP` names one")
 
     def _child_here(self, step: StepTarget) -> str | None:
-        """Also where the history only sums its loop up."""
+        """Return the step's child from the current state, which also works in a summarized loop."""
         steps = self.state.execution.steps or ()
         return next((each.child for each in steps if StepTarget(each.id, each.path) == step), None)
 
@@ -197,9 +197,8 @@ class Stepper:
     ) -> DebugReply:
         if own := navigation.events_within(events, round):
             inside = DebuggerPosition(self.position.execution, own[0].seq, within=round)
-        elif progress := navigation.last_progress(
-            events, round
-        ):  # the node knows whether there is such a round
+        elif progress := navigation.last_progress(events, round):
+            # the node knows whether there is such a round
             inside = DebuggerPosition(
                 self.position.execution, navigation.event_with_all_rounds(events, progress), round.path
             )
@@ -213,9 +212,8 @@ class Stepper:
             and round.path[: len(within.path)] != within.path
             and len(round.path) == len(within.path)
         ):
-            return await self._set_position(
-                source, inside, self._return_stack
-            )  # beside the present round, not in it
+            # a sibling of the current round
+            return await self._set_position(source, inside, self._return_stack)
         return await self._set_position(source, inside, [*self._return_stack, self.position])
 
     async def _show(self, source: TimeTravelSource, target: StepTarget | None) -> DebugReply:
@@ -251,7 +249,7 @@ class Stepper:
         return DebugReply(reply.lines, {**reply.document, **masked})
 
     async def _go(self, source: TimeTravelSource, position: DebuggerPosition) -> DebugReply:
-        """Within this execution. Rounds that do not have the event are left."""
+        """Move within this execution, leaving any entered rounds that do not contain the event."""
         here, return_stack = self.position, list(self._return_stack)
         while return_stack and return_stack[-1].execution == position.execution:
             if here.within is not None:
@@ -282,13 +280,13 @@ class Stepper:
         return {"at": self.state.at, "path": self.position.path, "step": self.position.step}
 
     async def _events(self, source: TimeTravelSource) -> list[Event]:
-        """Of this execution, as far as they can be shown."""
+        """Return the events of this execution that can be shown."""
         events = await self._history(source, self.position.execution)
         is_whole = self.state.last_event == self.state.events
         return events if is_whole else events[: self.state.last_event]
 
     async def _history(self, source: TimeTravelSource, execution: str) -> list[Event]:
-        """Any execution may have gone on: a failed one by a retry."""
+        """Return the history, always fetching new events: even a failed execution may have been retried."""
         events = self._histories.setdefault(execution, [])
         events += await source.history(execution, after=len(events))
         return events

@@ -1,4 +1,4 @@
-"""What you have drawn in the console and not saved: list, show, discard."""
+"""List, show or discard unsaved drafts from the console's editor."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ command = CommandGroup()
 @node_option
 @json_option
 def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -> None:
-    """Your drafts, the one that was changed last first."""
+    """List your drafts, most recently changed first."""
     drafts = call_node(addresses, lambda client: client.drafts.list(workflow_id=workflow_id))
     if as_json:
         print_json({"drafts": list(map(_object, drafts))})
@@ -44,7 +44,7 @@ def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -
 @node_option
 @json_option
 def show_command(draft_id: str, addresses: list[str], as_json: bool) -> None:
-    """Print what is drawn, as a workflow file."""
+    """Print a draft as a workflow file."""
     draft = call_node(addresses, lambda client: client.drafts.get(draft_id))
     if as_json:
         print_json(asdict(draft))
@@ -57,7 +57,7 @@ def show_command(draft_id: str, addresses: list[str], as_json: bool) -> None:
 @click.argument("draft_id", metavar="ID")
 @node_option
 def discard_command(draft_id: str, addresses: list[str]) -> None:
-    """Discard one of yours for good; browsers drop their copies of it."""
+    """Permanently discard one of your drafts, including browser copies."""
     call_node(addresses, lambda client: client.drafts.discard(draft_id))
     note(f"the draft {draft_id} is discarded")
 

@@ -1,7 +1,7 @@
-"""Run one step of a workflow on pinned or past values, and show its result.
+"""Test one step of a workflow, using pinned or past values.
 
-Values are those of --input, those pinned in the file under `_samples`, and those of --execution. A step that would
-write is not started unless --send names it; with a pinned result it gives that.
+Values come from --input, from `_samples` in the file, and from --execution. A step that writes runs only if you name it
+with --send. Otherwise its pinned result is used, if it has one.
 """
 
 from __future__ import annotations

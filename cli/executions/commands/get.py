@@ -37,7 +37,7 @@ def command(execution_id: str, wait_s: float, save: str | None, addresses: list[
         try:
             execution = await client.get(execution_id, steps=True, inputs=True)
         except ApiError as error:
-            if error.code != "invalid_query":  # as a node of an earlier release says
+            if error.code != "invalid_query":  # Older nodes respond with this code.
                 raise
             execution = await client.get(execution_id, steps=True)
         return execution, await client.fetch(execution.final_output) if save is not None else None

@@ -1,6 +1,6 @@
-"""Show what steps printed and logged: standard output and error, Python's logging, ctx.log.
+"""Show the logs of an execution's steps.
 
-With --json one object per line.
+They include standard output, standard error, Python's logging and ctx.log. With --json, each line is one object.
 """
 
 from __future__ import annotations

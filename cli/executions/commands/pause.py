@@ -1,6 +1,6 @@
-"""Pause executions: nothing more of them is handed out.
+"""Pause executions, so that no new steps start.
 
-What runs goes on to its end; timers fire and signals are taken, and what follows waits for `resume`.
+Running steps finish, timers still fire, and signals are still accepted. The steps that follow wait for `resume`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Go on with paused executions."""
+"""Resume paused executions."""
 
 from __future__ import annotations
 

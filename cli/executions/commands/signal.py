@@ -1,10 +1,13 @@
-"""Send a signal to the step that waits for it. Durable when the command returns.
+"""Send a signal to the step that waits for it.
 
-An approval takes '{"approved": true}' or '{"approved": false}', with a "comment" if you like, under your login;
-one with choices '{"choice": "voucher"}'. The fields of its form stand beside them. `decisions answer` does the same.
+The signal is durable when the command returns.
 
-An approval in a loop needs --path unless only its first round is waiting, so a repeated command cannot decide the next
-item. `thaiyyal-node why ID` shows the command for each waiting round.
+For an approval, send '{"approved": true}' or '{"approved": false}', or '{"choice": "voucher"}' if it has choices. Add
+its form fields and an optional "comment" to the same object. The answer is recorded under your login, as with
+`decisions answer`.
+
+An approval in a loop needs --path unless only its first iteration is waiting, so a repeated command cannot decide the
+next item. `thaiyyal-node why ID` shows the command for each waiting iteration.
 """
 
 from __future__ import annotations
@@ -62,7 +65,7 @@ def command(
         return
     out_console().print(execution.id, status_text(execution.status))
     signal = execution.raw.get("signal")
-    if signal is None:  # from a node of an earlier release
+    if signal is None:  # Older nodes do not send this field.
         return
     waits = f"; it waits for {', '.join(signal['waits'])} now" if signal["waits"] else ""
     note(f"taken by the step that waited for it{waits}" if signal["taken"] else f"kept for later{waits}")

@@ -1,6 +1,6 @@
-"""Follow an execution live, step by step, to its end.
+"""Follow an execution step by step until it ends.
 
-With --json, and when the output is no terminal, one event per line.
+With --json, or if the output is not a terminal, the command prints one event per line.
 """
 
 from __future__ import annotations

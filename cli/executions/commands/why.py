@@ -63,5 +63,6 @@ def command(execution_id: str, addresses: list[str], as_json: bool) -> None:
         click.echo(with_node(f"to let it go on: thaiyyal-node breakpoints continue {why['execution_id']}"))
     for refusal in why.get("refused", ()):
         click.echo(f"refused: {one_line(refusal['text'])}")
-        to_change = one_line(refusal["to_change"])  # a rule is somebody's text, and has no command in it
+        # Suggested rule text has user content, so it must not be rewritten as a command.
+        to_change = one_line(refusal["to_change"])
         click.echo(f"  to change it: {with_node(to_change) if refusal['rules'] else to_change}")

@@ -1,14 +1,15 @@
-"""Ask in GraphQL: a query, mutations, or a subscription.
+"""Run a GraphQL query, mutation or subscription.
 
-DOCUMENT is its text, a file, or `-` for standard input. The answer is printed as JSON; of a subscription one line for
-each message, until it completes or Ctrl-C, also when its node dies and another one of --node goes on.
+DOCUMENT is the text itself, a file, or `-` for standard input. The response is printed as JSON. A subscription prints
+one line per message until it completes or you press Ctrl-C. If its node fails, it continues on another node given in
+--node.
 
 \b
   thaiyyal-node graphql '{ executions(first: 5) { nodes { id status } } }'
   thaiyyal-node graphql failed.graphql -i workflow=order
   thaiyyal-node graphql --schema > schema.graphql
 
-Exit status 1 when a part of the answer has failed, 4 when all of it has, 7 when others have to agree first.
+The exit status is 1 if part of the request failed, 4 if all of it failed, and 7 if it needs approval.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ ORDER = 160
 
 _SCHEMA: Final = "{ _service { sdl } }"
 _errors_shown_max: Final = 20
-"""One field may fail in each of 500 executions; the JSON has them all."""
+"""The most errors to print, because one field can fail for 500 executions. The JSON has all of them."""
 
 
 def _checked_key(context: click.Context, parameter: click.Parameter, key: str | None) -> str | None:
@@ -144,7 +145,7 @@ def command(
 
 
 def _requires_subscription(error: GraphQLError) -> bool:
-    """Of a trusted document only the node knows that it is one."""
+    """Return whether the node says that the document is a subscription, which a document id does not reveal."""
     return not error.path and "text/event-stream" in error.detail + error.what_to_do
 
 
@@ -153,11 +154,14 @@ def _print_schema(addresses: list[str], *, as_json: bool) -> None:
     if as_json:
         print_json({"sdl": sdl})
     else:
-        click.echo(sdl.rstrip("\n").encode())  # UTF-8 in every locale: it is for files
+        click.echo(sdl.rstrip("\n").encode())  # Always UTF-8, because it is meant for a file.
 
 
 def _source_and_text(given: str) -> tuple[str, str]:
-    """What errors call the document, and its text. Every document has a brace, and hardly a file's name."""
+    """Return the document's name for error messages, and its text.
+
+    An argument with a brace is taken as text, because every document has one and file names rarely do.
+    """
     if "{" in given and not os.path.isfile(given):
         return "document", given
     if not given.strip():
@@ -172,7 +176,7 @@ def _source_and_text(given: str) -> tuple[str, str]:
 
 
 def _variables(pairs: InputPairs, files: dict[str, File], known: Operation | None) -> dict[str, Any]:
-    """What the document declares as a String or an ID stays the text that was typed: `order=4711`."""
+    """Build the variables. Those declared as String or ID keep their original text, as in `order=4711`."""
     if (twice := next((name for name in files if name in pairs), None)) is not None:
         raise click.UsageError(f"{twice!r} is given by --input and by --file")
     texts = frozenset() if known is None else known.text_variables
@@ -181,8 +185,7 @@ def _variables(pairs: InputPairs, files: dict[str, File], known: Operation | Non
 
 
 def _print_errors(response: GraphQLAnswer, source: str, status: int) -> int:
-    """Each with its place, and what to do once for all that share it. Returns the exit status: `status` if something
-    has failed."""
+    """Print errors with their locations, grouped by advice. Return the exit status, which is `status` on failure."""
     failed = [error for error in response.errors if not isinstance(error, WaitsForAgreement)]
     by_advice: dict[str, list[GraphQLError]] = {}
     for error in failed[:_errors_shown_max]:
@@ -215,7 +218,7 @@ def _lines(error: GraphQLError, source: str) -> list[str]:
 
 
 def _error_location(error: GraphQLError, source: str) -> str:
-    """`failed.graphql:3:5: executions.nodes[0].logs`"""
+    """Format an error's location, such as `failed.graphql:3:5: executions.nodes[0].logs`."""
     at = "".join(f":{line}:{column}" for line, column in error.locations[:1])
     return f"{source}{at}: {_path_text(error.path)}" if error.path else f"{source}{at}"
 

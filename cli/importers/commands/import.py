@@ -1,7 +1,10 @@
-"""Turn a file of n8n, Node-RED, Step Functions, Serverless Workflow or Airflow into workflows.
+"""Convert workflows from n8n, Airflow and other engines.
 
-Needs no node, and runs nothing of the file. The report says of each part whether it is the same, different, or not
-carried over; credentials never come along. Exit status 1 while something is not carried over.
+The supported formats are n8n, Node-RED, Step Functions, Serverless Workflow and Airflow. The command needs no node and
+runs no code from the file. Its report lists each part as the same, different, or not carried over. Credentials are
+never imported.
+
+The exit status is 1 if any part is not carried over.
 """
 
 from __future__ import annotations

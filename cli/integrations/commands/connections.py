@@ -1,4 +1,4 @@
-"""How steps and triggers reach databases, queues and services: `set NAME`, `test NAME`, `list`, `types`."""
+"""Manage connections to databases, queues and other services."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ command = CommandGroup()
 
 
 def _field_options(function: F) -> F:
-    """`type`, and the arguments of `fields_from`."""
+    """Add `--type` and the options whose values are passed to `read_connection_fields`."""
     for option in (
         click.option("--unset", multiple=True, metavar="FIELD", help="Take this field away."),
         click.option(
@@ -68,7 +68,7 @@ def _field_options(function: F) -> F:
 def set_command(
     name: str, type: str | None, addresses: list[str], as_json: bool, **given: Sequence[str]
 ) -> None:
-    """Keep a connection, or change some of its fields; the others stay.
+    """Create a connection, or update some of its fields.
 
     \b
       thaiyyal-node connections set shop --type postgres \\
@@ -77,7 +77,7 @@ def set_command(
       thaiyyal-node connections set billing --type http \\
         -f base_url=https://example.com/v1 --ask token
 
-    A change of where it leads (host, port, tls, …) needs its secrets again.
+    If you change the destination (host, port, tls, …), you must enter the secrets again.
     """
     fields = read_connection_fields(_type_for(addresses, name, type), **given)
     saved = call_node(addresses, lambda client: client.connections.set(name, fields, type=type))
@@ -92,9 +92,9 @@ def set_command(
 def test_command(
     name: str, type: str | None, addresses: list[str], as_json: bool, **given: Sequence[str]
 ) -> None:
-    """Try a connection from each node that runs steps. The status is 1 if it fails on any.
+    """Test a connection from every node that runs steps.
 
-    With fields it is tried as it would be after `set`, and nothing is kept.
+    The exit status is 1 if the test fails on any node. Give fields to test a change without saving it.
     """
     fields = read_connection_fields(_type_for(addresses, name, type), **given) if any(given.values()) else {}
     found = call_node(addresses, lambda client: client.connections.test(name, fields, type=type))
@@ -141,7 +141,7 @@ def list_command(type: str | None, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show one with its fields; nothing shows the secret ones."""
+    """Show a connection and its fields, with secrets hidden."""
     found = call_node(addresses, lambda client: client.connections.get(name))
     if as_json:
         print_json(asdict(found))
@@ -166,7 +166,9 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 def allow_command(
     name: str, places: Sequence[str], remove: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """Let one connection reach a private HOST:PORT, or a folder of the nodes. For admins of the cluster.
+    """Allow a connection to access a private HOST:PORT or a node folder.
+
+    This requires a cluster admin.
 
     \b
       thaiyyal-node connections allow shop db.internal:5432
@@ -185,7 +187,7 @@ def allow_command(
 @change_request_options
 @node_option
 def remove_command(name: str, force: bool, addresses: list[str]) -> None:
-    """Forget a connection. Steps that name it fail from then on."""
+    """Remove a connection. Steps that use it will fail."""
     call_node(addresses, lambda client: client.connections.remove(name, force=force))
     note("removed")
 
@@ -195,7 +197,7 @@ def remove_command(name: str, force: bool, addresses: list[str]) -> None:
 @node_option
 @json_option
 def types_command(type: str | None, addresses: list[str], as_json: bool) -> None:
-    """Show the types of connection, or the fields of one."""
+    """List connection types, or show the fields of one."""
     if type is not None:
         found = _type_named(addresses, type)
         if as_json:

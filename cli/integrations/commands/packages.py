@@ -1,4 +1,4 @@
-"""Steps that come as wheels: add, list, show, remove, write a new one."""
+"""Add, list, remove or create integration packages (Python wheels)."""
 
 from __future__ import annotations
 
@@ -71,11 +71,13 @@ def add_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Give a package and its libraries to every node; none restarts.
+    """Add a package and its dependencies to every node, without restarts.
 
     SOURCE is NAME or NAME==VERSION, a wheel, a folder of wheels, or a folder with a pyproject.toml, which is built
-    here. Adding a version again brings wheels for nodes of another Python or processor, and mends damaged ones.
-    Exit status 1 when a node that is up does not have it afterwards.
+    locally. Add the same version again to supply wheels for another Python version or processor, or to repair damaged
+    ones.
+
+    The exit status is 1 if a live node does not have the package afterwards.
     """
     package = add_package(
         addresses, source, folders=folders, index_url=index_url, no_index=no_index, lock=lock, partial=partial
@@ -96,7 +98,7 @@ def add_command(
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """Every version, and how many nodes have it."""
+    """List package versions and how many nodes have each."""
     packages = call_node(addresses, lambda client: client.packages.list())
     if as_json:
         print_json({"packages": list(map(_object, packages))})
@@ -126,7 +128,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(name: str, as_lock: bool, addresses: list[str], as_json: bool) -> None:
-    """What is in a package, which nodes have it, and what needs it."""
+    """Show a package's contents, its status on each node, and what uses it."""
     package = call_node(addresses, lambda client: client.packages.get(name))
     if as_lock:
         click.echo(package.lock, nl=False)
@@ -163,7 +165,7 @@ def show_command(name: str, as_lock: bool, addresses: list[str], as_json: bool) 
 @change_request_options
 @node_option
 def remove_command(name: str, drop_versions: bool, addresses: list[str]) -> None:
-    """Remove a version from every node; refused while something needs it."""
+    """Remove a package version from every node, unless it is in use."""
     call_node(addresses, lambda client: client.packages.remove(name, drop_versions=drop_versions))
     note(f"{name} is removed")
 

@@ -1,4 +1,4 @@
-"""Small values under names, for flags and cursors: get, set, list, delete."""
+"""Read and write the key-value store, for flags and cursors."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _stale_option = click.option(
 @node_option
 @json_option
 def get_command(key: str, stale: bool, addresses: list[str], as_json: bool) -> None:
-    """Print the value under KEY as JSON; with --json its revision too."""
+    """Print the value of KEY as JSON. Add --json to include its revision."""
     found = call_node(addresses, lambda client: client.values.get(key, stale=stale))
     print_json(_object(found) if as_json else found.value)
 
@@ -67,7 +67,7 @@ def set_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Keep VALUE under KEY. What is no JSON is a text."""
+    """Store VALUE under KEY, as JSON if it is valid and otherwise as text."""
     about = list(filter(None, subjects)) if subjects else None
     stored = call_node(
         addresses,
@@ -92,7 +92,7 @@ def set_command(
 def list_command(
     prefix: str, limit: int, cursor: str | None, stale: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """Values whose key begins with PREFIX, in the order of their keys."""
+    """List the values whose key starts with PREFIX, sorted by key."""
     values, next_cursor = call_node(
         addresses, lambda client: client.values.list(prefix=prefix, limit=limit, cursor=cursor, stale=stale)
     )
@@ -117,7 +117,7 @@ def list_command(
 @change_request_options
 @node_option
 def delete_command(key: str, if_revision: int | None, addresses: list[str]) -> None:
-    """Forget the value under KEY."""
+    """Delete the value of KEY."""
     call_node(addresses, lambda client: client.values.delete(key, if_revision=if_revision))
 
 

@@ -1,13 +1,14 @@
 """Show how a workflow could run faster, safer or cheaper, and try it.
 
 \b
-  thaiyyal-node optimize order          # what its history speaks for
-  thaiyyal-node optimize show order 3   # the diff, and the evidence
+  thaiyyal-node optimize order          # suggestions from its history
+  thaiyyal-node optimize show order 3   # the diff and the evidence
   thaiyyal-node optimize what-if order --workers 6 --rate x2
-  thaiyyal-node optimize try order 1 2  # a release that turns itself back
+  thaiyyal-node optimize try order 1 2  # a canary with automatic rollback
   thaiyyal-node optimize auto order on
 
-`optimize WORKFLOW` is short for `optimize list WORKFLOW`, which also takes a workflow that is called as a command.
+`optimize WORKFLOW` is short for `optimize list WORKFLOW`. Use the long form if the workflow has the name of a
+subcommand.
 """
 
 from __future__ import annotations

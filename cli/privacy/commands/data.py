@@ -1,4 +1,4 @@
-"""A person's data: find it, hand it out, erase it, hold it; its classes and marks."""
+"""Find, export, erase, retain and classify personal data."""
 
 from __future__ import annotations
 

@@ -1,19 +1,20 @@
-"""Keep as many workers as the load wants, until Ctrl-C. Who is one too many is drained before it ends.
+"""Scale the number of workers to match the load, until Ctrl-C.
 
-Without --exec the workers are processes on this machine; what follows `--` goes to their `start`, such as
-`-- --load mysteps --queues gpu`.
+Surplus workers are drained before they stop. Without --exec, the workers are processes on this machine. Options after
+`--` are passed to their `start` command, such as `-- --load mysteps --queues gpu`.
 
-With --pool there are several kinds of node, told apart by their label `class`. The cheapest kind that can take what
-waits is started (`cost prices`; without prices the first given), and the next one when it has not come in time.
+Use --pool to scale several kinds of node, identified by their `class` label. The cheapest pool that can run the waiting
+work grows first (see `cost prices`; without prices, the first one given). If its nodes do not arrive in time, the next
+pool grows.
 
 \b
-CMD runs with
-  THAIYYAL_WORKERS    how many workers there should be now
-  THAIYYAL_DRAINED    ids of workers that have nothing left to do: end these
+CMD runs with these variables:
+  THAIYYAL_WORKERS    the desired number of workers
+  THAIYYAL_DRAINED    ids of the drained workers that it should stop
   THAIYYAL_ADDRESSES  their cluster addresses
-  THAIYYAL_POOL       with --pool: the one that all this is about
-  THAIYYAL_REGION     with --region: that
-and again, later, when it fails. For example
+  THAIYYAL_POOL       the pool being scaled, with --pool
+  THAIYYAL_REGION     the region, with --region
+It is retried later if it fails. For example:
   --exec 'kubectl scale deployment/worker --replicas=$THAIYYAL_WORKERS'
 """
 
@@ -190,7 +191,10 @@ def command(
 
 
 def _only_region(members: Sequence[Member]) -> str:
-    """For processes of this machine; "" where no member names one. Raises click.UsageError."""
+    """Return the cluster's only region for local workers, or "" if it has none.
+
+    Raises `click.UsageError` if it has several.
+    """
     regions = sorted({member.region for member in members if member.region})
     if len(regions) > 1:
         raise click.UsageError(
@@ -200,7 +204,7 @@ def _only_region(members: Sequence[Member]) -> str:
 
 
 class _FleetFactory(NamedTuple):
-    """Where workers come from: the command, or this machine."""
+    """Creates fleets that use either the operator's command or local processes."""
 
     command: str | None
     slots: int | None
@@ -263,7 +267,7 @@ async def _run(addresses: list[str], create_scaler: Callable[[Sequence[Member]],
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    # Whoever is asked may die: every member that has an API can answer.
+    # The given node may fail, so fall back to every member that has an API.
     known = list(
         dict.fromkeys([*addresses, *(member.api_address for member in members if member.api_address)])
     )

@@ -1,4 +1,4 @@
-"""Circuit breakers: which are open, and why; `force ID STATE`."""
+"""Show circuit breakers, or force one open or closed."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def command(context: click.Context, addresses: list[str], as_json: bool) -> None
 def force_command(
     breaker_id: str, state: str, reason: str, by: str, addresses: list[str], as_json: bool
 ) -> None:
-    """Keep a breaker open or closed; `auto`: it decides by itself again."""
+    """Force a breaker open or closed, or return it to `auto`."""
     found = call_node(addresses, lambda client: client.force_breaker(breaker_id, state, reason=reason, by=by))
     _show_breakers(found, as_json=as_json)
 

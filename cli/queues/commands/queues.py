@@ -1,4 +1,4 @@
-"""Queues: `list`, `pause NAME`, `resume NAME`."""
+"""List, pause or resume task queues."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ command = CommandGroup()
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """Show queues: what waits, who takes it, and which are paused by whom."""
+    """List queues with their waiting tasks, workers and pause status."""
     _show_queues(call_node(addresses, lambda client: client.queues()), as_json=as_json)
 
 
@@ -35,7 +35,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json: bool) -> None:
-    """Hand out nothing of a queue; what runs goes on."""
+    """Stop dispatching a queue's tasks. Running tasks continue."""
     queues = call_node(addresses, lambda client: client.pause_queue(name, reason=reason, by=by))
     _show_queues(queues, as_json=as_json)
 
@@ -48,7 +48,7 @@ def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json
 @node_option
 @json_option
 def resume_command(name: str, reason: str, by: str, addresses: list[str], as_json: bool) -> None:
-    """Hand out what is in a paused queue again."""
+    """Resume dispatching the tasks of a paused queue."""
     queues = call_node(addresses, lambda client: client.pause_queue(name, on=False, reason=reason, by=by))
     _show_queues(queues, as_json=as_json)
 

@@ -1,4 +1,7 @@
-"""Nodes as workers: `pause NODE`, `resume NODE`; `members` lists them."""
+"""Pause or resume the dispatch of tasks to a node.
+
+Use `members` to list the nodes.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,10 @@ command = CommandGroup()
 @node_option
 @json_option
 def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json: bool) -> None:
-    """Give a node no new tasks. It stays, as leader and voter too; what runs there goes on."""
+    """Stop sending new tasks to a node.
+
+    Running tasks continue, and the node keeps its role as leader or voter.
+    """
     member = call_node(addresses, lambda client: client.cluster.pause(name, reason=reason, by=by))
     _show_worker(member, as_json=as_json)
 
@@ -37,7 +43,7 @@ def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json
 @node_option
 @json_option
 def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Give a paused node tasks again."""
+    """Resume sending tasks to a paused node."""
     _show_worker(call_node(addresses, lambda client: client.cluster.pause(name, on=False)), as_json=as_json)
 
 

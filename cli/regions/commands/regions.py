@@ -1,6 +1,6 @@
-"""Show the regions, and whether the loss of any is survived: `drain`, `undrain`, `drill`.
+"""Show regions and their fault tolerance, or drain or drill one.
 
-NODES and VOTERS are those that are up of all, where some are not. The columns on the right are round trips.
+NODES and VOTERS show live/total if some are down. The columns on the right are round-trip times.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ ORDER = 25
 
 _poll_s: Final = 0.5
 _default_drill_s: Final = 60.0
-_drill_s_min: Final = 10.0  # as the node has them: nobody is asked for what it would refuse
+_drill_s_min: Final = 10.0  # The node's limits, checked here before asking for confirmation.
 _drill_s_max: Final = 3600.0
 
 
@@ -85,7 +85,10 @@ def command(context: click.Context, addresses: list[str], as_json: bool) -> None
 @node_option
 @json_option
 def drain_command(region: str, timeout_s: float, addresses: list[str], as_json: bool) -> None:
-    """Before maintenance: the leader leaves a region, its tasks end, and new ones go elsewhere."""
+    """Drain a region before maintenance.
+
+    The leader moves to another region, running tasks finish, and new tasks go elsewhere.
+    """
     wait = current_approval_settings().wait
     back = f"take it back: {lines.undrain_command(region)}"
     has_started = False
@@ -116,7 +119,7 @@ async def _wait_drained(client: Client, drain: RegionDrain, timeout_s: float) ->
             raise exits.Stop(text, exits.NOT_OK)
         await asyncio.sleep(_poll_s)
         view = await client.regions.view()
-        if view.leader_id is None:  # as while it hands over
+        if view.leader_id is None:  # For example, during the leadership transfer.
             continue
         found = next((each.drain for each in view.regions if each.name == drain.region), None)
         if found is None:
@@ -133,7 +136,7 @@ async def _wait_drained(client: Client, drain: RegionDrain, timeout_s: float) ->
 @node_option
 @json_option
 def undrain_command(region: str, addresses: list[str], as_json: bool) -> None:
-    """Take a drain back: the region gets tasks again, and may lead."""
+    """Cancel a drain, so that the region can run tasks and lead again."""
     drain = call_node(addresses, lambda client: client.regions.undrain(region))
     report_result(f"{region} is not drained any more", dict(drain.raw), as_json=as_json)
 
@@ -152,10 +155,14 @@ def drill_command(
     region: str, for_s: float | None, detach: bool, follow: bool, end: bool, yes: bool, addresses: list[str],
     as_json: bool,
 ) -> None:  # fmt: skip
-    """As if a region were lost, and back: its writes end, then its nodes fall silent.
+    """Simulate the loss of a region, and then restore it.
 
-    It reports for how long nobody decided. It is refused if the cluster would not survive it now, and ends early if
-    another region falters: then, and if something is not as before, the exit status is 1.
+    The region's running writes finish first, and then its nodes stop communicating. The report shows how long the
+    cluster could not commit. A drill is rejected if the cluster would not survive it, and ends early if another region
+    has problems.
+
+    The exit status is 1 if the drill ends early for that reason, or if the cluster does not return to its previous
+    state.
     """
     if follow and (end or detach):
         raise click.UsageError("--follow only looks on: it goes with neither --end nor --detach")
@@ -196,7 +203,7 @@ def _start_drill(addresses: list[str], region: str, for_s: float, *, yes: bool) 
         time_text = f"{for_s / 60:g} min" if for_s % 60 == 0 else f"{for_s:g} s"
         pause = " It leads: for some seconds nobody will decide." if target.leads else ""
         confirm(f"Let all nodes of {region} fall silent for {time_text}?{pause}", yes)
-    else:  # it will be refused with the reason, unless that has changed this moment
+    else:  # The node will reject it with a reason, unless the state has just changed.
         confirm(f"Ask for a drill of {region}?", yes)
     drill = call_node(addresses, lambda client: client.regions.drill(region, for_s=for_s))
     if view.answered_in == region:
@@ -205,13 +212,13 @@ def _start_drill(addresses: list[str], region: str, for_s: float, *, yes: bool) 
 
 
 async def _end_drill(client: Client, region: str) -> Drill:
-    """A silent node would wait for a leader until the drill is over by itself."""
+    """End a drill. Fail early if the called node is silent, because it cannot reach a leader until the drill ends."""
     view = await client.regions.view()
     if view.answered_in != region or not view.silent:
         return await client.regions.end_drill(region)
     try:
         members = await client.cluster.members()
-    except ApiError:  # a worker knows them by the leader only
+    except ApiError:  # A worker gets the member list only from the leader.
         members = ()
     others = [each.api_address for each in members if each.region != region and each.api_address]
     raise exits.Stop(

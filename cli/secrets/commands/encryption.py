@@ -1,4 +1,4 @@
-"""Keys behind secrets and --encrypt-payloads: `new-key`, `status`, `rewrap`, `new-data-key`, `new-link-key`."""
+"""Manage the keys for secrets, encrypted payloads and signed links."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ command = CommandGroup()
 
 @command.command("new-key")
 def new_key_command() -> None:
-    """Print a new master key. Asks no node.
+    """Generate and print a new master key, without contacting a node.
 
     \b
       (umask 077; thaiyyal-node encryption new-key > master.key)
@@ -44,9 +44,9 @@ def status_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def rewrap_command(addresses: list[str], as_json: bool) -> None:
-    """Seal data keys and secrets anew under the newest master key.
+    """Re-encrypt data keys and secrets with the newest master key.
 
-    After it no other master key is needed. Broken off, it goes on when it is run again.
+    Afterwards, the older master keys are no longer needed. If the command is interrupted, run it again to continue.
     """
     found = call_node(addresses, lambda client: client.cluster.rewrap_keys())
     _show(found, as_json=as_json)
@@ -60,7 +60,10 @@ def rewrap_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def new_data_key_command(tenant: str | None, addresses: list[str], as_json: bool) -> None:
-    """Seal a tenant's values under a new key from now on; older ones stay readable."""
+    """Rotate a tenant's data key.
+
+    New values are encrypted with the new key. Existing values stay readable.
+    """
     _show(call_node(addresses, lambda client: client.cluster.new_data_key(tenant)), as_json=as_json)
 
 
@@ -69,7 +72,10 @@ def new_data_key_command(tenant: str | None, addresses: list[str], as_json: bool
 @node_option
 @json_option
 def new_link_key_command(addresses: list[str], as_json: bool) -> None:
-    """End all addresses that steps have made by `link(…)`; new ones are made with a new key."""
+    """Rotate the key for signed links.
+
+    All existing links that steps created with `link(…)` stop working.
+    """
     _show(call_node(addresses, lambda client: client.cluster.new_link_key()), as_json=as_json)
 
 

@@ -1,4 +1,4 @@
-"""Secrets that steps read by `{{ secrets.NAME }}`: `set NAME`, `link NAME PLACE`, `list`, `delete NAME`."""
+"""Manage the secrets that steps read with `{{ secrets.NAME }}`."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ command = CommandGroup()
 @change_request_options
 @node_option
 def set_command(name: str, addresses: list[str]) -> None:
-    """Keep a secret, or replace it. Its value is read from standard input, or asked for on a terminal.
+    """Create or replace a secret.
+
+    The value is read from standard input, or from a prompt on a terminal. One trailing line break is removed.
 
     \b
       thaiyyal-node secret set BILLING_TOKEN
       thaiyyal-node secret set BILLING_TOKEN < token.txt
-
-    One line break at the end does not count.
     """
     value = _read_value()
     call_node(addresses, lambda client: client.set_secret(name, value))
@@ -38,7 +38,7 @@ def set_command(name: str, addresses: list[str]) -> None:
 
 
 def _read_value() -> str:
-    """Never an argument: others could read it in the list of processes and in the shell's history."""
+    """Read the secret from a prompt or standard input. An argument would appear in `ps` and the shell history."""
     if sys.stdin.isatty():
         value: str = click.prompt("Value", hide_input=True, confirmation_prompt=True, err=True)
         return value
@@ -59,14 +59,16 @@ def _read_value() -> str:
 @change_request_options
 @node_option
 def link_command(name: str, place: str, addresses: list[str]) -> None:
-    """Say where a secret lives; it is fetched from there when a step reads it. It replaces one of this name.
+    """Link a secret name to an external secret store.
+
+    The value is fetched when a step reads it. The link replaces any secret with the same name.
 
     \b
       thaiyyal-node secret link refund_db vault:database/creds/refunds
       thaiyyal-node secret link BILLING_TOKEN 'vault:secret/billing#token'
       thaiyyal-node secret link mail file:mail
 
-    PLACE is STORE:PATH. Stores are declared by the nodes' operator (`start --secret-stores`).
+    PLACE is STORE:PATH. The operator declares the stores with `start --secret-stores`.
     """
     call_node(addresses, lambda client: client.link_secret(name, place))
     note(f"linked: steps read it by {{{{ secrets.{name} }}}} or ctx.secret({name!r})")
@@ -77,7 +79,10 @@ def link_command(name: str, place: str, addresses: list[str]) -> None:
 @change_request_options
 @node_option
 def unlink_command(name: str, addresses: list[str]) -> None:
-    """Forget a link. The store keeps what it has; steps that read it fail from then on."""
+    """Remove a link to an external secret.
+
+    The value stays in its store. Steps that read the secret will fail.
+    """
     call_node(addresses, lambda client: client.unlink_secret(name))
     note("unlinked")
 
@@ -86,7 +91,7 @@ def unlink_command(name: str, addresses: list[str]) -> None:
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """Show the names of secrets, and where linked ones live; nothing shows their values."""
+    """List secret names and linked locations. Values are never shown."""
     found = call_node(addresses, lambda client: client.secrets())
     if as_json:
         print_json([dict(secret) for secret in found])
@@ -107,6 +112,6 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @change_request_options
 @node_option
 def delete_command(name: str, addresses: list[str]) -> None:
-    """Forget a secret. Steps that read it fail from then on."""
+    """Delete a secret. Steps that read it will fail."""
     call_node(addresses, lambda client: client.delete_secret(name))
     note("deleted")

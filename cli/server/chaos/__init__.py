@@ -1,10 +1,10 @@
-"""`doctor --chaos`: a throw-away cluster on this machine is broken on purpose, and what came of it is counted.
+"""The `doctor --chaos` self-test, which injects faults into a temporary local cluster. Start with faults.py.
 
-    faults.py    what happens in which order, and the report
-    cluster.py   the node processes: three that vote, one that only works
-    network.py   between them, in this process: it can cut two nodes off from each other
-    load.py      what clients ask for meanwhile, and what is wrong with the answers
-    steps.py     the step with an effect that can be counted; runs on the nodes
+    faults.py    the sequence of faults, and the report
+    cluster.py   the node processes: three voters and one worker
+    network.py   an in-process proxy between the nodes, which can partition them
+    load.py      the client workload, and the checks on its results
+    steps.py     a step with a countable side effect, which runs on the nodes
 
-Nothing of it touches another cluster, and everything is gone at the end.
+The test touches no other cluster, and removes everything when it ends.
 """

@@ -1,4 +1,4 @@
-"""The nodes of a self-test: started, killed, paused. Linux ends them with this process."""
+"""Starts, kills and pauses the nodes of the self-test. Linux terminates them if this process dies."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ FORM_TIMEOUT_S: Final = 120.0
 
 
 class ChaosFailed(Exception):
-    """The test itself could not be made; the text says why."""
+    """The self-test could not be run. The message gives the reason."""
 
 
 class ChaosCluster:
-    """Use as `async with`: nothing is left at its end."""
+    """A temporary cluster. Use it with `async with`, which removes its processes and files on exit."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -62,15 +62,15 @@ class ChaosCluster:
 
     @property
     def addresses(self) -> list[str]:
-        """Of the API of every node."""
+        """The API addresses of all nodes."""
         return [child.api for child in self._children.values()]
 
     def api(self, name: str) -> str:
-        """Of one node."""
+        """Return the API address of one node."""
         return self._children[name].api
 
     async def leader(self) -> str:
-        """The node that leads, as soon as somebody knows."""
+        """Wait until there is a leader, and return its name."""
         async with Client(self.addresses, retry=FAIL_FAST) as client:
 
             async def known() -> str | None:
@@ -79,21 +79,21 @@ class ChaosCluster:
 
             return await poll_until(known, "a leader", 60.0)
 
-    # ---- what is done to it
+    # ---- fault injection
 
     async def kill(self, name: str) -> None:
-        """kill -9."""
+        """Kill a node with SIGKILL, and wait for it to exit."""
         process = self._children[name].process
         assert process is not None
         process.kill()
         await process.wait()
 
     async def restart(self, name: str) -> None:
-        """On the same data."""
+        """Start a node again with its existing data."""
         await self._launch(self._children[name], token=None)
 
     def pause(self, name: str, *, on: bool = True) -> None:
-        """SIGSTOP: it stands still, and its connections stay open."""
+        """Freeze a node with SIGSTOP, which leaves its connections open. Resume it with `on=False`."""
         pid = _pid(self._children[name])
         assert pid is not None
         os.kill(pid, signal.SIGSTOP if on else signal.SIGCONT)
@@ -147,7 +147,7 @@ class ChaosCluster:
 
 
 async def poll_until(probe: Callable[[], Awaitable[T | None]], what: str, timeout_s: float) -> T:
-    """The first answer that is something. Raises ChaosFailed when none comes in time."""
+    """Poll until `probe` returns a truthy value, and return it. Raises `ChaosFailed` on timeout."""
     error: object = "no answer"
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):

@@ -1,4 +1,4 @@
-"""The faults of a self-test one after the other, and the report."""
+"""Runs the faults of the self-test in sequence, and prints the report."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from cli.server.chaos.load import (
 from cli.ui.output import note, out_console, plain_table, print_json
 
 SETTLE_S: Final = 2.0
-"""Before the first fault, and after each: what follows from one must not be taken for the next."""
+"""The quiet time before the first fault and after each one, so that their effects do not overlap."""
 FAULT_S: Final = 4.0
-"""A paused or cut-off leader stays so for so long: the others need 1 to 2 s to replace it."""
+"""The duration of each fault. The other nodes need 1 to 2 s to replace a leader."""
 RECOVERY_TIMEOUT_S: Final = 30.0
-"""A cluster that has not finished an execution by then has not come back."""
+"""A cluster that completes no execution within this time has failed to recover."""
 
 
 class Outage(NamedTuple):
-    """What a fault cost: seconds until work went on, and the longest that a client waited."""
+    """The impact of a fault: the seconds until work resumed, and the longest client wait."""
 
     fault: str
     went_on_s: float | None
@@ -40,7 +40,7 @@ class Outage(NamedTuple):
 
 
 def run_chaos(*, as_json: bool) -> None:
-    """Build, break, count, report. Exit status 1 when something was lost, doubled or out of order."""
+    """Run the self-test and print its report. Exit with status 1 if anything was lost, duplicated or misordered."""
     directory = Path(tempfile.mkdtemp(prefix="thaiyyal-chaos-"))
     try:
         note("starting a throw-away cluster of 4 nodes on this machine; nothing else is touched")
@@ -56,7 +56,7 @@ def run_chaos(*, as_json: bool) -> None:
 
 
 async def run_faults(directory: Path, faults: Sequence[str] = ()) -> dict[str, Any]:
-    """The report, as --json has it. `faults`: only these of FAULTS. Raises ChaosFailed."""
+    """Run the named `faults`, or all of `FAULTS`, and return the JSON report. Raises `ChaosFailed`."""
     async with ChaosCluster(directory) as cluster:
         load = ChaosWorkload(cluster.addresses, cluster.ledger)
         running = asyncio.create_task(load.run(), name="clients")
@@ -85,7 +85,7 @@ async def _outage(load: ChaosWorkload, fault: str, cluster: ChaosCluster) -> Out
     note(f"{fault} …")
     began = await FAULTS[fault](cluster)
     deadline = began + RECOVERY_TIMEOUT_S
-    while recovery_time_s(load.requested, began) is None and time.monotonic() < deadline:  # noqa: ASYNC110 - of many tasks
+    while recovery_time_s(load.requested, began) is None and time.monotonic() < deadline:  # noqa: ASYNC110 - many tasks update it
         await asyncio.sleep(0.05)
     await asyncio.sleep(SETTLE_S)
     return Outage(
@@ -134,7 +134,7 @@ FAULTS: Final[Mapping[str, Callable[[ChaosCluster], Awaitable[float]]]] = {
     "the leader is cut off": _cut_leader,
     "the leader is killed": _kill_leader,
 }
-"""Each returns when the fault is over, with the moment at which it began."""
+"""The faults by name. Each function returns the fault's start time once the fault is over."""
 
 
 def _print(document: dict[str, Any]) -> None:

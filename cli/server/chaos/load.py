@@ -1,4 +1,4 @@
-"""Clients of a self-test, and the judgement on what they were told. `judge` and `disorder` are pure."""
+"""The client workload of the self-test, and pure functions that check its results."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
 START_INTERVAL_S: Final = 0.05
 RESULT_TIMEOUT_S: Final = 30.0
 KEY: Final = "chaos/counter"
-# A client gives up on one node soon and asks another, as one behind a load balancer would.
+# Fail over to another node quickly, as a client behind a load balancer would.
 FAILOVER_RETRY: Final = RetrySettings(
     attempts_max=20, delay_first_s=0.05, delay_max_s=0.5, total_max_s=60.0, answer_timeout_s=2.0
 )
@@ -25,7 +25,7 @@ FAILOVER_RETRY: Final = RetrySettings(
 
 @dataclass(slots=True)
 class RequestedExecution:
-    """One execution that a client asked for. Times are monotonic; `execution_id` "" as long as nobody accepted it."""
+    """An execution that a client requested. Times are monotonic, and `execution_id` is "" until it is accepted."""
 
     at: float
     answered_at: float = 0.0
@@ -35,7 +35,7 @@ class RequestedExecution:
 
 @dataclass(frozen=True, slots=True)
 class RegisterOperation:
-    """A read of the one value, or a change of it, that was answered with this revision."""
+    """A completed read or write of the shared key, with the revision that it returned."""
 
     began: float
     ended: float
@@ -45,7 +45,7 @@ class RegisterOperation:
 
 @dataclass(slots=True)
 class ChaosWorkload:
-    """Runs until it is cancelled."""
+    """The clients of the self-test, and a record of what they observed."""
 
     addresses: list[str]
     ledger: Path
@@ -53,7 +53,7 @@ class ChaosWorkload:
     operations: list[RegisterOperation] = field(default_factory=list)
 
     async def run(self) -> None:
-        """Executions at a steady pace whatever becomes of those before, and two clients that change one value."""
+        """Start executions at a fixed rate, while two clients update one key. Runs until it is cancelled."""
         async with AsyncExitStack() as opened:
             clients = [
                 await opened.enter_async_context(
@@ -101,7 +101,7 @@ class ChaosWorkload:
             await asyncio.sleep(START_INTERVAL_S / 2)
 
     async def settle(self) -> None:
-        """What was accepted and not followed to its end is asked for once more."""
+        """Fetch the final status of the accepted executions whose end was not observed."""
         async with Client(self.addresses, retry=FAILOVER_RETRY) as client:
             for requested in self.requested:
                 if requested.execution_id and not requested.status:
@@ -113,18 +113,21 @@ class ChaosWorkload:
 
 @dataclass(frozen=True, slots=True)
 class ChaosOutcome:
-    """Lost, doubled and missing must be empty. `in_doubt`: ended with an error, as a write whose node was lost."""
+    """The results of the executions. `lost`, `doubled` and `missing` must be empty.
+
+    `in_doubt` counts the executions that failed, as they do when a node is lost during a write.
+    """
 
     accepted: int
     completed: int
     in_doubt: int
-    lost: tuple[str, ...]  # accepted, and without an end
-    doubled: tuple[str, ...]  # keys whose effect came more than once
-    missing: tuple[str, ...]  # completed, and without their effect
+    lost: tuple[str, ...]  # Accepted, but never ended.
+    doubled: tuple[str, ...]  # Idempotency keys whose effect happened more than once.
+    missing: tuple[str, ...]  # Completed, but the effect did not happen.
 
 
 def check_executions(requested: Iterable[RequestedExecution], effects: Iterable[str]) -> ChaosOutcome:
-    """`effects`: the idempotency key of each, `<execution id>:<step>`."""
+    """Compare executions with their `effects`, which are idempotency keys of the form `<execution id>:<step>`."""
     accepted = {each.execution_id: each.status for each in requested if each.execution_id}
     counts = Counter(effects)
     had = {key.partition(":")[0] for key in counts}
@@ -140,11 +143,10 @@ def check_executions(requested: Iterable[RequestedExecution], effects: Iterable[
 
 
 def linearizability_violation(operations: Sequence[RegisterOperation]) -> str:
-    """What contradicts that the operations took effect one after the other, each between its question and its answer;
-    "" when nothing does.
+    """Describe a linearizability violation in the operations, or return "" if there is none.
 
-    Every change has a revision of its own, and later ones have higher ones. So there is such an order iff no operation
-    that began after another one had ended saw less than that one, and no two changes have the same revision.
+    Every write gets a unique, increasing revision. The history is therefore linearizable exactly if no two writes share
+    a revision, and no operation saw a lower revision than one that ended before it started.
     """
     writes = Counter(operation.revision for operation in operations if operation.is_write)
     twice = [revision for revision, count in writes.items() if count > 1]
@@ -163,13 +165,13 @@ def linearizability_violation(operations: Sequence[RegisterOperation]) -> str:
 
 
 def recovery_time_s(requested: Iterable[RequestedExecution], fault_at: float) -> float | None:
-    """From the fault to the end of the first execution that was asked for after it; None: there was none."""
+    """Return the time from the fault until an execution requested after it ended, or None if none did."""
     ends = [each.answered_at for each in requested if each.at >= fault_at and each.answered_at]
     return min(ends) - fault_at if ends else None
 
 
 def slowest_s(requested: Iterable[RequestedExecution], since: float, until: float) -> float:
-    """The longest that a client waited for an execution that it asked for in this time."""
+    """Return the longest client wait among the executions that were requested in this period."""
     return max(
         [each.answered_at - each.at for each in requested if since <= each.at < until and each.answered_at],
         default=0.0,
@@ -177,7 +179,7 @@ def slowest_s(requested: Iterable[RequestedExecution], since: float, until: floa
 
 
 def outcome_counts(outcome: ChaosOutcome) -> Mapping[str, int]:
-    """As numbers."""
+    """Reduce the outcome to counts."""
     return {
         "accepted": outcome.accepted,
         "completed": outcome.completed,

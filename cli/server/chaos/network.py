@@ -1,9 +1,9 @@
-"""The network between the nodes of a self-test: each node is reached through a face of its own, 127.0.0.2 and on.
+"""The network of the self-test. Each node is reached through its own proxy address, from 127.0.0.2 upwards.
 
-    node a  127.0.0.1:7001 ──► face of b  127.0.0.3:7002 ══(cut?)══► node b  127.0.0.1:7002
+    node a  127.0.0.1:7001 ──► proxy of b  127.0.0.3:7002 ══(cut?)══► node b  127.0.0.1:7002
 
-Who sends is known by the port: a datagram comes from the port of gossip, and the owner of a TCP port is looked up in
-/proc. A pair that is cut gets nothing through, as when a cable is out: no refusal, no end of the connection.
+The source port identifies the sender: a datagram comes from its gossip port, and the owner of a TCP port is looked up
+in /proc. A partition drops traffic silently, like an unplugged cable, without refusing or closing connections.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ FIRST_PROXY_OCTET: Final = 2
 
 @dataclass(slots=True)
 class NodeProxy:
-    """A node in the network. `pid`: of its process now, None while it has none."""
+    """The proxy in front of one node. `pid` returns the node's current process id, or None if it is not running."""
 
     name: str
     port: int
@@ -33,7 +33,7 @@ class NodeProxy:
 
 
 class ChaosNetwork:
-    """Owner of the faces. `cut` and `heal` at any time."""
+    """Runs the proxies of all nodes. `isolate` and `heal` can be called at any time."""
 
     def __init__(self, nodes: Iterable[tuple[str, int, Callable[[], int | None]]]) -> None:
         self.proxies = {
@@ -45,7 +45,7 @@ class ChaosNetwork:
         self._pumps: set[asyncio.Task[None]] = set()
 
     async def open(self) -> None:
-        """Raises OSError when a face cannot be bound."""
+        """Start all proxies. Raises `OSError` if an address cannot be bound."""
         loop = asyncio.get_running_loop()
         for proxy in self.proxies.values():
             proxy.server = await asyncio.start_server(self._serving(proxy), proxy.host, proxy.port)
@@ -55,7 +55,7 @@ class ChaosNetwork:
             )
 
     async def close(self) -> None:
-        """Everything is cut for good."""
+        """Stop all proxies and close their connections."""
         for proxy in self.proxies.values():
             if proxy.server is not None:
                 proxy.server.close()
@@ -67,17 +67,19 @@ class ChaosNetwork:
             await asyncio.wait(self._pumps)
 
     def isolate(self, name: str) -> None:
-        """Nothing goes between this node and any other."""
+        """Block all traffic between this node and the others."""
         self._healed.clear()
         self._cut |= {frozenset((name, other)) for other in self.proxies if other != name}
 
     def heal(self) -> None:
-        """Everything goes through again; connections that were cut end, as after a long silence."""
+        """Remove all partitions. Connections that were blocked are closed, as they would be after a timeout."""
         self._cut.clear()
         self._healed.set()
 
     def is_cut(self, one: str | None, other: str) -> bool:
-        """A sender that nobody knows is on the wrong side of every cut."""
+        """Return whether traffic is blocked. An unknown sender is blocked by any partition that involves
+        the receiver.
+        """
         if one is None:
             return any(other in pair for pair in self._cut)
         return frozenset((one, other)) in self._cut
@@ -85,7 +87,7 @@ class ChaosNetwork:
     # ---- datagrams
 
     def forward_datagram(self, proxy: NodeProxy, data: bytes, port: int) -> None:
-        """To `place`, from whoever has this port."""
+        """Forward a datagram from the node that owns `port` to the proxy's node, unless they are partitioned."""
         sender = next((other for other in self.proxies.values() if other.port == port), None)
         if sender is not None and sender.datagrams is not None and not self.is_cut(sender.name, proxy.name):
             sender.datagrams.sendto(data, ("127.0.0.1", proxy.port))
@@ -139,7 +141,7 @@ class ChaosNetwork:
                 await writer.drain()
 
     def _owner_of(self, port: int) -> str | None:
-        """The node whose process has this TCP port on 127.0.0.1."""
+        """Return the node whose process owns this TCP port on 127.0.0.1."""
         wanted = f"0100007F:{port:04X}"
         with contextlib.suppress(OSError):
             for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
@@ -170,4 +172,4 @@ class _Datagrams(asyncio.DatagramProtocol):
         self._network.forward_datagram(self._proxy, data, addr[1])
 
     def error_received(self, exc: Exception) -> None:
-        """A node that is down refuses its datagrams."""
+        """Ignore the error, which is expected when the receiving node is down."""

@@ -1,4 +1,4 @@
-"""Settings of a node: `show` where each is from, `check FILE`, `example`."""
+"""Show and check node settings, or print an example file."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ def _parsed(arguments: list[str]) -> click.Context:
 @json_option
 @click.argument("arguments", metavar="[OPTIONS OF START]...", nargs=-1, type=click.UNPROCESSED)
 def show_command(changed: bool, as_json: bool, arguments: tuple[str, ...]) -> None:
-    """Show every setting that `start` would have here, its value and where that is from; secrets are hidden.
+    """Show the value and source of every setting that `start` would use.
 
-    Options of `start` can be given as there: `thaiyyal-node config show --config FILE --slots 4`.
+    Secrets are hidden. You can add any option of `start`: `thaiyyal-node config show --config FILE --slots 4`.
     """
     context = _parsed(list(arguments))
     settings = [each for each in settings_of(context) if not changed or each.origin != "default"]
@@ -70,7 +70,10 @@ def _value_text(value: Any) -> str:
 @command.command("check")
 @click.argument("file", metavar="FILE", type=click.Path(path_type=Path))
 def check_command(file: Path) -> None:
-    """Check a file as `start --config FILE` does on this machine, without starting anything."""
+    """Validate a configuration file without starting a node.
+
+    This runs the same checks as `start --config FILE` on this machine.
+    """
     from node.api.tls import ApiTlsInvalid, check_files
 
     context = _parsed(["--config", str(file)])
@@ -93,12 +96,12 @@ def check_command(file: Path) -> None:
 
 @command.command("example")
 def example_command() -> None:
-    """Print a file with every setting, its meaning and its default, to be filled in."""
+    """Print an example file that describes every setting and its default."""
     click.echo(example())
 
 
 def example() -> str:
-    """TOML in which each setting is a comment."""
+    """Return a TOML file with every setting commented out."""
     lines = [
         "# Settings of a node. A flag of `thaiyyal-node start` goes before a variable such as THAIYYAL_DATA_DIR, a",
         "# variable before this file. `thaiyyal-node config check FILE` checks it, `config show` tells where each",
@@ -112,17 +115,17 @@ def example() -> str:
 
 
 class SettingDescription(NamedTuple):
-    """A setting as documents show it."""
+    """A setting's entry in the documentation and the example file."""
 
     key: str
     takes: str
     default: str
-    about: str  # with its bounds
+    about: str  # Includes the allowed range.
     sample: str  # in TOML
 
 
 def reference() -> dict[str, list[SettingDescription]]:
-    """Every setting, by section."""
+    """Return the description of every setting, by section."""
     context = click.Context(start_settings)
     settings = start_settings.settings().values()
     found = {}

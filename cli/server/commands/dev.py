@@ -1,6 +1,6 @@
-"""Run a whole cluster on this machine, for development; Ctrl-C ends it.
+"""Run a development cluster on this machine, until Ctrl-C.
 
-Every node is a process of its own, as on many hosts: kill one with `kill -9` and see what happens.
+Each node is a separate process, so you can stop one with `kill -9` and see how the cluster responds.
 """
 
 from __future__ import annotations

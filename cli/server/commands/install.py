@@ -1,7 +1,8 @@
-"""Install the single file into a folder, for a service or an image; or update it there.
+"""Install or update the single-file executable in a folder.
 
-FOLDER/bin gets `thaiyyal-node`, `python` and `pip`. They need no cache, and every user can run them. Packages that pip
-has installed there are kept. A node that runs goes on with its version until it is started again.
+Use this for a service or a container image. FOLDER/bin gets `thaiyyal-node`, `python` and `pip`, which need no cache
+and which every user can run. Packages that pip installed there are preserved. A running node keeps its version until it
+is restarted.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Run the Python that this command runs on, as with `python -m pip install pandas`.
+"""Run this program's Python, as in `python -m pip install pandas`.
 
-All arguments are Python's. What pip installs is there for the steps of nodes that this command starts. With the single
-file it is kept through updates, in the folder that `thaiyyal-node version` names.
+All arguments are passed to Python. Packages that pip installs are available to the steps on nodes that this program
+starts. With the single-file executable, they survive updates, in the folder that `thaiyyal-node version` shows.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ORDER = 30
 
 class _Verbatim(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Nothing is ours but a lone --help; Python's own is -h."""
+        """Pass every argument through, except a lone `--help`. Python's own help is available as `-h`."""
         return super().parse_args(ctx, args if args == ["--help"] else ["--", *args])
 
 

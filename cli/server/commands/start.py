@@ -1,12 +1,12 @@
-"""Start a node: alone, or as one of several.
+"""Start a node, on its own or as part of a cluster.
 
-Ctrl-C (or SIGTERM) stops it in good order; kill -9 loses nothing either.
+Ctrl-C or SIGTERM stops it gracefully. Even kill -9 loses no data.
 
 \b
-Alone, or as the first of several:
+Start a single node, or the first node of a cluster:
   thaiyyal-node start
   thaiyyal-node start --advertise hostA
-One more; `thaiyyal-node token create` prints the line to paste:
+Add a node (`thaiyyal-node token create` prints this line):
   thaiyyal-node start --join hostA:7411 --token …
 """
 

@@ -1,7 +1,7 @@
-"""Where templates come from: `add NAME SOURCE --key FILE`, `list`, `refresh`; `seal FOLDER` makes one.
+"""Manage the catalogues that templates come from.
 
-A catalogue is a folder: on this disk, in a Git repository, or behind an HTTP address. `templates search` looks into
-all.
+A catalogue is a folder on this disk, in a Git repository, or at an HTTP URL. Add one with `add NAME SOURCE --key FILE`,
+or prepare your own with `seal FOLDER`. `templates search` covers all catalogues.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ ORDER = 23
 command = CommandGroup()
 
 _FOLDER: Final = click.Path(exists=True, file_okay=False, path_type=Path)
-_REASONS_MAX: Final = 10  # after a change; `show` has more
+_REASONS_MAX: Final = 10  # Printed after a change. `show` lists more.
 
 
 @command.command("add")
@@ -58,10 +58,10 @@ def add_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Take a catalogue, and pin its key.
+    """Add a catalogue and pin its signing key.
 
-    SOURCE is a folder, which is read here and sent along, or the address of a Git repository or of a folder that is
-    served (https://…), which a node fetches.
+    SOURCE is a local folder, which this command uploads, or the URL (https://…) of a Git repository or a served folder,
+    which a node fetches.
     """
     if every is not None and every < 60:
         raise click.BadParameter("it is a minute at least", param_hint="--every")
@@ -97,7 +97,7 @@ def add_command(
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """The catalogues, and why the newest state of one was refused."""
+    """List catalogues, with the reason for any rejected update."""
     found = call_node(addresses, lambda client: client.catalogues.list())
     if as_json:
         print_json({"catalogues": [each.raw for each in found]})
@@ -129,7 +129,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Where a catalogue comes from, its key, its wheels, and the templates that are left out."""
+    """Show a catalogue's source, key, wheels and rejected templates."""
     found = call_node(addresses, lambda client: client.catalogues.get(name))
     if as_json:
         print_json(found.raw)
@@ -163,9 +163,10 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def refresh_command(name: str, folder: Path | None, addresses: list[str], as_json: bool) -> None:
-    """Read a catalogue again at once; one that is a folder from FOLDER.
+    """Update a catalogue now.
 
-    Where the new state is refused, the last good one stays in use. No workflow changes.
+    Give FOLDER for a catalogue that came from a local folder. If the update is rejected, the last valid version stays
+    in use. Existing workflows do not change.
     """
     from cli.templates.catalogue_folders import files_to_send
 
@@ -180,7 +181,10 @@ def refresh_command(name: str, folder: Path | None, addresses: list[str], as_jso
 @change_request_options
 @node_option
 def remove_command(name: str, addresses: list[str]) -> None:
-    """Forget a catalogue, with its key and its number. Workflows that were made from it stay."""
+    """Remove a catalogue, including its pinned key and sequence number.
+
+    Workflows that were created from it are not affected.
+    """
     call_node(addresses, lambda client: client.catalogues.remove(name))
     note(f"{name} is removed; workflows that were made from it stay")
 
@@ -202,9 +206,10 @@ def remove_command(name: str, addresses: list[str]) -> None:
     help="After that no node takes it: seal again before.",
 )
 def seal_command(folder: Path, private_key: Path | None, expires: float) -> None:
-    """Write catalogue.json with the next number and the SHA-256 of every file. Needs no node.
+    """Write the index of a catalogue folder, without a node.
 
-    Exit status 1 when it is sealed with a template that nodes will leave out.
+    The index, catalogue.json, has the next sequence number and the SHA-256 of every file. The exit status is 1 if the
+    folder contains a template that nodes will reject.
     """
     from cli.templates.catalogue_folders import write_catalogue_index
     from node.features.templates.format.index import INDEX, NAMESPACE

@@ -1,4 +1,4 @@
-"""Ready workflows: `search` for one, `try` it, `use` it, `update` what is made from it; `publish` your own."""
+"""Search, try, use, update and publish workflow templates."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Days on which schedules do not start: `put NAME --open MON-FRI --country DE --ics FILE`, `list`, `show NAME`.
+"""Manage calendars of days on which schedules do not run.
 
-A schedule goes by a calendar that it names: `"calendar": "office"`. It then skips closed days, or moves to open ones.
+Create one with `put NAME --open MON-FRI --country DE --ics FILE`. A schedule that names it, as in
+`"calendar": "office"`, skips closed days or moves its runs to open ones.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ ORDER = 44
 command = CommandGroup()
 
 _WEEK: Final = ("MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN")
-# After `put`; `show` has all.
+# The number of closed periods that `put` prints. `show` prints all of them.
 _shown_max: Final = 10
 
 
@@ -57,9 +58,9 @@ _shown_max: Final = 10
 @node_option
 @json_option
 def put_command(name: str, add: bool, addresses: list[str], as_json: bool, **given: Any) -> None:
-    """Make a calendar, or replace it. Schedules that go by it follow at once.
+    """Create or replace a calendar.
 
-    Options that close days may be repeated.
+    The change applies immediately to the schedules that use it. Options that close days may be repeated.
     """
     today = _today()
     found = call_with_advice(addresses, lambda client: client.calendars.get(name)) if add else None
@@ -88,7 +89,7 @@ def put_command(name: str, add: bool, addresses: list[str], as_json: bool, **giv
 
 
 def _today() -> date:
-    """Where the command is typed."""
+    """Return today's date in this machine's time zone."""
     return datetime.now().astimezone().date()
 
 
@@ -99,7 +100,7 @@ def _sentence(calendar: Calendar) -> str:
 
 
 def _open_text(calendar: Calendar) -> str:
-    """`MON-FRI`."""
+    """Format the open weekdays, such as `MON-FRI`."""
     weekdays = sorted(parse_calendar({"open": calendar.definition.get("open")}).weekdays)
     if len(weekdays) == len(_WEEK):
         return "all week"
@@ -109,8 +110,8 @@ def _open_text(calendar: Calendar) -> str:
 
 
 def _closed_rows(calendar: Calendar, since: date) -> list[tuple[str, str]]:
-    """What ends on this day or later, in order. Whole days in a row with one reason are one line."""
-    # One by one: of all together a node leaves out what is within another one.
+    """Return the closed periods that end on or after `since`, in order, merging adjacent ones with the same reason."""
+    # Parse each entry separately, because `parse_calendar` drops periods that lie within another.
     closed = sorted(
         (*parse_calendar({"closed": [entry]}).closed[0][:2], entry.get("why", ""))
         for entry in calendar.definition.get("closed", ())
@@ -136,7 +137,7 @@ def _span_text(start: datetime, end: datetime) -> str:
 @node_option
 @json_option
 def list_command(addresses: list[str], as_json: bool) -> None:
-    """List calendars, and which schedules go by them."""
+    """List calendars and the schedules that use them."""
     found = call_with_advice(addresses, lambda client: client.calendars.list())
     if as_json:
         print_json([each.raw for each in found])
@@ -166,7 +167,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show the closed days that are still to come; with --json all."""
+    """Show a calendar's upcoming closed days, or all of them with --json."""
     calendar = call_with_advice(addresses, lambda client: client.calendars.get(name))
     if as_json:
         print_json(calendar.raw)
@@ -184,6 +185,6 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 @change_request_options
 @node_option
 def delete_command(name: str, addresses: list[str]) -> None:
-    """Forget a calendar that no schedule goes by."""
+    """Delete a calendar that no schedule uses."""
     call_with_advice(addresses, lambda client: client.calendars.delete(name))
     note("deleted")

@@ -1,11 +1,11 @@
-"""Workflows that start when they are due: `put NAME FILE`, `next NAME`, `log NAME`, `pause`, `run`, `backfill`.
+"""Start workflows on a schedule, or from webhooks, events or messages.
 
 \b
-The first one needs no file, and shows what a file has:
+You can create a schedule without a file, and then export it as one:
   thaiyyal-node schedules put nightly --workflow report --cron "0 2 * * *"
   thaiyyal-node schedules show nightly > nightly.json
 
-Days and times are on the clocks of the schedule, those that you give and those that you see.
+All dates and times, in arguments and in output, are in the schedule's time zone.
 """
 
 from __future__ import annotations
@@ -115,11 +115,12 @@ def put_command(
     as_json: bool,
     **when: Any,
 ) -> None:
-    """Make a schedule, or change it, and show when it is due next.
+    """Create or update a schedule, and show its next runs.
 
-    FILE is JSON or YAML, as `show` prints it; `-` is standard input. Nothing of the past is started.
+    FILE is JSON or YAML in the format that `show` prints, or `-` for standard input. No runs are started for past
+    times.
     """
-    if len(files) > 1:  # the shell has parted the fields, and made names of files of the stars
+    if len(files) > 1:  # The shell split unquoted cron fields and expanded their stars.
         raise click.UsageError(
             'give one FILE; the fields of --cron are one text, in quotes: --cron "0 2 * * *"'
         )
@@ -178,14 +179,14 @@ def put_command(
 
 
 async def _start_problem(client: Client, definition: Mapping[str, Any]) -> str:
-    """Why no run would start, as its workflow is now; empty: nothing is known."""
+    """Return why the schedule could not start its workflow as it is now, or "" if no problem is known."""
     id, version = definition["workflow"], definition.get("version")
     try:
         workflow = await client.get_workflow(id, version=version)
     except ApiError as refusal:
         return refusal.detail if refusal.code == "not_found" else ""
     if "inputs" not in definition and any("." in name for name in definition["when"]):
-        return ""  # they are the fields of each message
+        return ""  # The inputs come from each message.
     missing = missing_inputs(workflow.payload, definition.get("inputs", {}))
     return f"{id} needs inputs that are not given: {', '.join(missing)}" if missing else ""
 
@@ -203,7 +204,7 @@ def _read(name: str, file: str) -> WorkflowSource:
 
 
 def _add_file_location(refusal: ApiError, file: str, source: WorkflowSource) -> None:
-    """An editor opens it there."""
+    """Prefix a validation error with FILE:LINE:COLUMN, so that an editor can jump to it."""
     if refusal.status != 400:
         return
     place = source.position_of(refusal.detail.partition(": ")[0])
@@ -228,7 +229,7 @@ def _print_scheduled_times(scheduled_times: Sequence[ScheduledTime]) -> None:
 
 
 def _webhook_url(url: str, addresses: list[str]) -> str:
-    """Where nobody has configured how others reach the cluster, by the node that was asked."""
+    """Return the full webhook URL, using the called node's address if no public URL is configured."""
     return addresses[0] + url if url.startswith("/") else url
 
 
@@ -238,7 +239,7 @@ def _webhook_url(url: str, addresses: list[str]) -> str:
 @node_option
 @json_option
 def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
-    """List schedules: when each is due next, and what became of the last time."""
+    """List schedules with their next run and latest outcome."""
     found, more = call_with_advice(
         addresses, lambda client: client.schedules.list(limit=limit, cursor=cursor)
     )
@@ -284,7 +285,7 @@ def _flow(schedule: Schedule) -> list[str]:
 @node_option
 @json_option
 def show_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Show how a schedule stands, and print what `put` takes."""
+    """Show a schedule's status, and print its definition for `put`."""
 
     async def request(client: Client) -> tuple[Schedule, str]:
         found = await client.schedules.get(name)
@@ -323,9 +324,10 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 def next_command(
     name: str, start: str | None, until: str | None, limit: int | None, addresses: list[str], as_json: bool
 ) -> None:
-    """Show when a schedule is due next; clock changes, closed and moved days are marked.
+    """Show a schedule's next runs.
 
-    Of a trigger: what its next messages would start.
+    The list notes clock changes, closed days and moved runs. For a message trigger, it shows what the next messages
+    would start.
     """
 
     async def request(client: Client) -> tuple[Schedule, tuple[ScheduledTime, ...]]:
@@ -364,9 +366,9 @@ def next_command(
 @node_option
 @json_option
 def log_command(name: str, limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
-    """Show what became of each due time, newest first: started, skipped or missed, and why.
+    """Show which runs were started, skipped or missed, and why.
 
-    Several in a row of which the same is to be said are one line.
+    The newest entry is first. Consecutive entries with the same outcome share one line.
     """
 
     async def request(client: Client) -> tuple[Schedule, tuple[tuple[ScheduleLogEntry, ...], str | None]]:
@@ -388,7 +390,7 @@ def log_command(name: str, limit: int, cursor: str | None, addresses: list[str],
 
 
 def _object(item: ScheduledTime | ScheduleLogEntry) -> Mapping[str, Any]:
-    """For --json: what is not set is left out."""
+    """Convert an item for `--json`, omitting empty fields."""
     return {name: value for name, value in asdict(item).items() if value not in (None, "")}
 
 
@@ -426,7 +428,7 @@ def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
 @node_option
 @json_option
 def new_address_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Give a web hook another address; the one before leads nowhere."""
+    """Generate a new URL for a webhook. The old URL stops working."""
     schedule = call_with_advice(addresses, lambda client: client.schedules.new_address(name))
     if as_json:
         print_json(schedule.raw)
@@ -458,7 +460,7 @@ def run_command(
 ) -> None:
     """Start a run now, and show its result.
 
-    It covers the time since the last run; with --time that of this due time.
+    The run covers the period since the last run. With --time, it covers the period of that scheduled time.
     """
     count = StepCount()
 
@@ -480,7 +482,9 @@ def run_command(
 @change_request_options
 @node_option
 def delete_command(name: str, addresses: list[str]) -> None:
-    """Forget a schedule and its log. What runs goes on; what waits for its turn is cancelled, unless it has a
-    trigger's message."""
+    """Delete a schedule and its log.
+
+    Running executions continue. Queued runs are cancelled, unless they carry a trigger's message.
+    """
     call_with_advice(addresses, lambda client: client.schedules.delete(name))
     note("deleted")

@@ -1,7 +1,7 @@
-"""Check workflow files without running them: every problem with its line.
+"""Check workflow files, and list each problem with its line.
 
-Needs no node, unless --cluster asks one whether it would run them at present.
-Exit status 1 when a file has a problem; warnings do not count.
+Nothing is run, and no node is needed. With --cluster, a node also checks whether it could run the workflows now. The
+exit status is 1 if a file has a problem other than a warning.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def command(
 
 
 def _local_validator(modules: tuple[str, ...]) -> Callable[[str], Mapping[str, Any]]:
-    """What answers as a node does, in this process."""
+    """Return a function that validates a workflow in this process, and responds in the same format as a node."""
     from cli.executions.local_run import load_user_types
     from node.coordinator.payload_validation import check_payload
     from node.language.packages.pins import PACKAGE_STEP_HINT
@@ -106,7 +106,7 @@ def _validate_on_cluster(addresses: list[str], payload: str) -> Mapping[str, Any
 
 
 def _with_locations(file: str, source: WorkflowSource, response: Mapping[str, Any]) -> dict[str, Any]:
-    """The report of a file: an answer with the lines and columns of its findings."""
+    """Build a file's report by adding lines and columns to the findings of a validation response."""
 
     def at(found: Mapping[str, Any], place: TextPosition | None) -> dict[str, Any]:
         line, column = (place.line, place.column) if place else (None, None)

@@ -1,4 +1,4 @@
-"""Registered workflows: register and show them, release a version, roll it back, keep them in a folder."""
+"""Register, inspect, release, roll back and sync workflows."""
 
 from __future__ import annotations
 
@@ -90,7 +90,10 @@ def register_command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Register a workflow file and make it live; the same meaning keeps its version."""
+    """Register a workflow file and make it live.
+
+    Registering an equivalent definition does not create a new version.
+    """
     if on and signatures:
         raise click.UsageError(
             "--on would change what was signed: write `policy.labels` into the file, and sign that"
@@ -116,15 +119,16 @@ def register_command(
         except ApiError as refusal:
             if refusal.code != "unknown_field" or "check_callers" not in refusal.detail:
                 raise
-        return await register()  # a node of an earlier release
+        return await register()  # Older nodes do not know `check_callers`.
 
     try:
         workflow = call_node(addresses, work)
     except ApiError as refusal:
-        if refusal.code == "missing_field":  # a name in other letters than those of ids, or none
+        if refusal.code == "missing_field":  # No id can be derived from the name.
             refusal.what_to_do = "Add --id ID"
         if signatures and file.lower().endswith(".json") and "the signed file: line " in refusal.detail:
-            read_workflow_file(file)  # the node does not know that it is meant as JSON, and may speak of YAML
+            # Gives a JSON error. The node does not know the format and may report a YAML one.
+            read_workflow_file(file)
         for index, path in enumerate(signatures):
             refusal.detail = refusal.detail.replace(f"signatures[{index}]", path)
         refusal.problems = [each for each in refusal.problems if not each["path"].startswith("signatures[")]
@@ -166,7 +170,7 @@ def _warn_of_ignored_id(content: str, registered_id: str) -> None:
 
 
 async def _lacks_nodes(workflow: Workflow, client: Client) -> bool:
-    with suppress(ClientError):  # it is registered, also for who may not read it
+    with suppress(ClientError):  # Registration succeeded, even if the caller may not read the workflow.
         needed = (await client.releases.use(workflow.id)).node_labels
         return any(workflow.version in each.versions and not each.nodes for each in needed)
     return False
@@ -195,7 +199,7 @@ def _json_of(file: str) -> str:
 
 
 def _signed_file(file: str) -> bytes:
-    """Its very bytes. The node says what is wrong with them, after it has looked whether they are what was signed."""
+    """Return the file's exact bytes. The node verifies the signature first, and then reports any syntax error."""
     content = read_bytes(file, file_bytes_max)
     try:
         reject_private_key(content)
@@ -223,7 +227,7 @@ def _name_of(file: str) -> str:
 @node_option
 @json_option
 def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
-    """List the live version of each registered workflow; of one without, the newest."""
+    """List workflows with their live version, or else their newest."""
     workflows, more = call_node(addresses, lambda client: client.list_workflows(limit=limit, cursor=cursor))
     if as_json:
         print_json({"workflows": [_workflow_object(item) for item in workflows], "cursor": more})
@@ -263,7 +267,7 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
 def show_command(
     workflow_id: str, version: int | None, data: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """Show a registered workflow, its labels and which nodes it still needs, and print its payload."""
+    """Show a workflow's definition, labels and required nodes."""
     id, pin = parse_workflow_ref(workflow_id, version)
 
     async def fetch_data_flow(client: Client) -> DataFlow:
@@ -272,12 +276,13 @@ def show_command(
 
     async def fetch_details(client: Client) -> tuple[Workflow, list[str], VersionUsage]:
         workflow = await client.get_workflow(id, version=pin)
-        if workflow.newest_version is None:  # the leader is of an earlier release
+        if workflow.newest_version is None:  # The leader runs an older release.
             return workflow, [], VersionUsage({}, ())
         try:
             labels, use = await client.releases.labels(id), await client.releases.use(id)
         except ApiError as refusal:
-            if refusal.code not in ("conflict", "no_such_route"):  # of a cluster that has no labels yet
+            # These mean that the cluster does not support labels yet.
+            if refusal.code not in ("conflict", "no_such_route"):
                 raise
             return workflow, [], VersionUsage({}, ())
         lines = label_lines(labels) + (release_lines(labels.running) if labels.running else [])
@@ -307,7 +312,10 @@ def show_command(
 @change_request_options
 @node_option
 def delete_command(workflow_id: str, yes: bool, addresses: list[str]) -> None:
-    """Delete a workflow with all its versions and labels; its executions go on."""
+    """Delete a workflow with all its versions and labels.
+
+    Its running executions continue.
+    """
     confirm(f"Delete {one_line(workflow_id)} with all its versions? Whatever starts it will fail.", yes)
     call_node(addresses, lambda client: client.delete_workflow(workflow_id))
     note(f"{workflow_id} is deleted")

@@ -1,9 +1,10 @@
-"""Who is here, and what they read: for the audit log, without a record for each request.
+"""Records logins and reads in the audit log, without writing a record for every request.
 
-A token, a certificate and the node's own credential are shown with each request, and have no moment of logging in. So
-the first request of a caller is told as `useLogin`, and again after VISIT_S. Reads of routes that are `is_counted` are
-told the first time; equal ones that follow share a record in COUNT_S. A node that is killed loses its counts, not that
-somebody has read.
+Tokens, certificates and the local credential are sent with every request, so they have no login event. A caller's first
+request is therefore recorded as `useLogin`, and again after `LOGIN_RECORD_INTERVAL_S`.
+
+On routes with `is_counted`, the first read is recorded immediately. Identical reads then share one record for each
+`READ_RECORD_INTERVAL_S`. A killed node loses those counts, but not the fact that the read happened.
 """
 
 from __future__ import annotations
@@ -19,13 +20,16 @@ from node.coordinator.state.audit.audit_records import DONE, ReportedCall
 
 LOGIN_RECORD_INTERVAL_S: Final = 3600.0
 READ_RECORD_INTERVAL_S: Final = 600.0
-"""A console that is left open adds 144 records a day."""
+"""The interval for which identical reads share a record. An open console adds 144 records a day."""
 TRACKED_MAX: Final = 10_000
-"""Of visits, and of reads; some 300 bytes each. Beyond: all are forgotten, and told anew when they come again."""
+"""The most logins, and the most reads, that are tracked, at about 300 bytes each.
+
+A full table is cleared, and its entries are recorded again when they recur.
+"""
 
 
 class CallerActivityRecorder:
-    """Of one server."""
+    """Deduplicates the login and read records of one server."""
 
     def __init__(
         self, report: Callable[[ReportedCall], None], *, count_s: float = READ_RECORD_INTERVAL_S
@@ -34,11 +38,11 @@ class CallerActivityRecorder:
         self._count_s = count_s
         self._logins: dict[tuple[str, str, str, str], float] = {}
         self._reads: dict[tuple[str, ...], ReportedCall] = {}
-        """With the count of those that are not told yet."""
+        """The tracked reads, each with the number of repeats that have not been reported yet."""
         self._timer: asyncio.TimerHandle | None = None
 
     def record_login(self, caller: Caller, now: float) -> None:
-        """They have proved who they are. `now`: monotonic seconds."""
+        """Record that a caller has authenticated, unless that was done recently. `now` is monotonic time."""
         key = caller.subject, caller.tenant, caller.role, caller.address
         if self._logins.get(key, now) > now or caller.method == "none":
             return
@@ -48,7 +52,7 @@ class CallerActivityRecorder:
         self._report(ReportedCall(caller.as_logged(), "useLogin", "", DONE))
 
     def record_read(self, call: ReportedCall) -> None:
-        """Equal reads have one caller, address, action and target, whatever their queries."""
+        """Record or count a read. Reads are identical if caller, address, action and target match."""
         caller = call.caller
         key = caller.subject, caller.tenant, caller.role, caller.address, call.action, call.target
         known = self._reads.get(key)
@@ -62,12 +66,12 @@ class CallerActivityRecorder:
         self._schedule_flush()
 
     def close(self) -> None:
-        """Tell what is counted, and forget it."""
+        """Report the pending counts, and forget the tracked reads."""
         self._flush_counts()
         self._reads.clear()
 
     def _flush_counts(self) -> None:
-        """Who has read meanwhile stays known: a console reads again because of this very record."""
+        """Report the pending counts. Active readers stay tracked, because this record makes a console read again."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -1,4 +1,4 @@
-"""What the server tells the audit log of a call: commands tell of themselves, and calls that leave none do not."""
+"""Builds audit records for the API calls that produce no command. Commands create their own records."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _READ_ONLY_PERMISSIONS: Final = frozenset(
 
 
 def is_read_only_route(route: Route) -> bool:
-    """Does it only read?"""
+    """Return whether a route only reads."""
     return route.permission in _READ_ONLY_PERMISSIONS or route.method == "GET" or route.is_envelope
 
 
@@ -42,9 +42,10 @@ _problem_of: Final = msgspec.json.Decoder(_Problem).decode
 def audit_report_of(
     request: ApiRequest, route: Route, parameters: Mapping[str, str], reply: AnyReply
 ) -> ReportedCall | None:
-    """Of a denied call, of a changing one that was refused, and of one whose route says so.
+    """Return the audit report for a call, or None if it needs none.
 
-    Its target is the variable parts of the path. In an address without a login the last one is a login.
+    Denied calls, rejected writes, and calls to routes that opt in are reported. The target consists of the path
+    parameters. On a route without authentication, the last parameter is a credential and is omitted.
     """
     status = reply.status
     if status < 400 and not (route.is_audited or route.is_counted):
@@ -63,7 +64,7 @@ def audit_report_of(
 
 
 def _outcome(reply: AnyReply) -> str:
-    """The stable code of a problem."""
+    """Return the stable error code of a reply, or `http_STATUS` if it has none."""
     if isinstance(reply, Reply):
         try:
             code = _problem_of(reply.body).code
@@ -75,13 +76,13 @@ def _outcome(reply: AnyReply) -> str:
 
 
 def is_internal_error(reply: AnyReply) -> bool:
-    """Of ours; the routes of the original answer 500 for a workflow that fails, too."""
+    """Return whether a reply reports a server bug. The original API also uses 500 for a failed workflow."""
     return reply.status == 500 and _outcome(reply) == "internal"
 
 
 class _Failure(msgspec.Struct):
     detail: str = ""
-    error: str = ""  # the original server's, with its details
+    error: str = ""  # `error` and `details` are the original API's format
     details: str = ""
 
 
@@ -89,7 +90,7 @@ _failure_of: Final = msgspec.json.Decoder(_Failure).decode
 
 
 def describe_failed_reply(reply: AnyReply) -> str:
-    """What an answer that is no success says of it, for people."""
+    """Return the readable error message of a failed reply."""
     try:
         failure = _failure_of(reply.body) if isinstance(reply, Reply) else _Failure()
     except (msgspec.DecodeError, UnicodeDecodeError):

@@ -1,13 +1,13 @@
-"""From what a request shows to who it is: the API's one way in.
+"""Authenticates every API request by one of these credentials.
 
-    Authorization: Bearer tnl1-…    the node's credential for the user that runs it (local_access.py)
-    Authorization: Bearer tna1-…    a token of the cluster (api_tokens.py)
-    Authorization: Bearer tns1-…    a session token, which stands for one of the two above (features/sessions)
-    Authorization: Bearer eyJ…      a JWT of the configured issuer (jwt_tokens.py)
-    a client certificate            of the configured authority (tls.py)
+    Authorization: Bearer tnl1-…    the local credential of the user that runs the node
+    Authorization: Bearer tna1-…    an API token of the cluster
+    Authorization: Bearer tns1-…    a session token, which stands for one of the two above
+    Authorization: Bearer eyJ…      a JWT from the configured OIDC issuer (jwt_tokens.py)
+    a client certificate            from the configured CA (node/api/tls.py)
 
-What is shown and not accepted is refused, whatever else is shown. Nothing here says which part of a credential was
-wrong; the text says what to do. `X-Thaiyyal-Tenant` chooses among the tenants that a caller has.
+An invalid credential rejects the request, even if it also has a valid one. Errors say what to do, but never which part
+of a credential was wrong. `X-Thaiyyal-Tenant` selects one of the caller's tenants.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from node.errors import Forbidden, ThaiyyalError
 
 TENANT_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}", re.ASCII)
 SESSION_PREFIX: Final = "tns1-"
-VERIFIED_MAX: Final = 10_000  # some 500 bytes each; then they are verified anew
-CREDENTIAL_CHARS_MAX: Final = 16 * 1024  # a JWT with many groups
+VERIFIED_MAX: Final = 10_000  # cached tokens, of about 500 bytes each; a full cache is cleared
+CREDENTIAL_CHARS_MAX: Final = 16 * 1024  # enough for a JWT with many groups
 
 
 class Unauthenticated(ThaiyyalError):
-    """Nobody knows who asks."""
+    """Raised if a request has no valid credential."""
 
     code = "unauthenticated"
     definite = True
@@ -48,7 +48,7 @@ class TokenSuspended(Unauthenticated):
 
 
 class CredentialTooLong(ThaiyyalError):
-    """It is not looked at."""
+    """Raised for an oversized credential, which is not examined."""
 
     code = "headers_too_large"
     definite = True
@@ -56,7 +56,7 @@ class CredentialTooLong(ThaiyyalError):
 
 
 class AuthenticatedIdentity(Struct, frozen=True):
-    """Who somebody is, and the role that they have in each tenant; `ALL_TENANTS` is one of the keys."""
+    """An authenticated subject and its role in each tenant. `roles` may have the key `ALL_TENANTS`."""
 
     subject: str
     method: str
@@ -64,13 +64,13 @@ class AuthenticatedIdentity(Struct, frozen=True):
     requests_per_s_max: float = 0.0
     groups: tuple[str, ...] = ()
     login_at: float = 0.0
-    """As `Caller` has it."""
+    """See `Caller.login_at`."""
     issued_at: float = 0.0
     documents_only: bool = False
 
 
 class NoRoleAssigned(Forbidden):
-    """The issuer knows them, and nothing that it says gives them a role here."""
+    """Raised if the issuer has authenticated a user, but none of the user's claims maps to a role."""
 
     what_to_do = (
         "Whoever runs the nodes lets a group of yours in: `start --oidc-grant GROUP=guest`, or another role."
@@ -82,36 +82,36 @@ class NoRoleAssigned(Forbidden):
 
 
 class RequestCredentials(NamedTuple):
-    """What a request shows of its caller."""
+    """The credentials that a request presents, with its tenant header and its source."""
 
     authorization: str | None = None
     tenant: str | None = None
     address: str = ""
     request_id: str = ""
     certificate: Callable[[], Mapping[str, Any] | None] = lambda: None
-    """The verified certificate of the connection, as `ssl` gives it."""
+    """Returns the connection's verified client certificate, in the format of the `ssl` module."""
 
 
 @runtime_checkable
 class TokenSource(Protocol):
-    """Where the cluster's tokens are known."""
+    """Creates and looks up the API tokens of the cluster."""
 
     async def create(self, *, name: str, tenant: str, role: str, ttl_s: float) -> tuple[ApiToken, str]:
-        """A new one and its text."""
+        """Create a token, and return it with its secret text."""
         ...
 
     async def find(self, id: str) -> ApiToken | None:
-        """May be some seconds old on nodes without a replica. Raises Unavailable when nobody can tell."""
+        """Look up a token, or raise `Unavailable`. On a node without a replica, it may be a few seconds stale."""
         ...
 
     def used(self, token: ApiToken) -> None:
-        """It has let somebody in."""
+        """Record that the token has authenticated a request."""
         ...
 
 
 @runtime_checkable
 class SessionSource(Protocol):
-    """Knows the sessions of the console and the revoked JWTs. Both methods raise Unavailable if they cannot tell."""
+    """Looks up console sessions and revoked JWTs. Both methods raise `Unavailable` if the lookup fails."""
 
     async def token_id_of(self, text: str) -> str:
         """Return the id of the API token that started a session, or "" for the local credential.
@@ -126,7 +126,10 @@ class SessionSource(Protocol):
 
 
 class Authenticator:
-    """Of one node. Without `local` and everything else nobody gets in; `open_to_all` lets everybody in as admin."""
+    """Verifies credentials for one node.
+
+    Without any credential source, every request is rejected. With `open_to_all`, anonymous callers are admins.
+    """
 
     def __init__(
         self,
@@ -146,16 +149,16 @@ class Authenticator:
         self._certificate = certificate
         self.is_open = open_to_all
         self._verified: dict[str, tuple[ApiToken, AuthenticatedIdentity]] = {}
-        """What was shown, and proved right: half of the cost of a login is saved from the second request on."""
+        """Verified tokens by their text. The cache halves the cost of authenticating repeated requests."""
         self._clock = clock
 
     @property
     def has_external_identities(self) -> bool:
-        """Are there logins that nobody in the cluster can make?"""
+        """Whether the node accepts identities that nobody in the cluster can create: SSO or client certificates."""
         return self._jwt is not None or self._certificate is not None
 
     async def authenticate(self, credentials: RequestCredentials) -> AuthenticatedIdentity:
-        """Who asks. Raises Unauthenticated, and Unavailable when it cannot be told now."""
+        """Return the caller's identity. Raises `Unauthenticated`, or `Unavailable` if it cannot be checked now."""
         if credentials.authorization is not None:
             return await self._by_header(credentials.authorization)
         if self._certificate is not None:
@@ -196,7 +199,7 @@ class Authenticator:
         return AuthenticatedIdentity(local.subject, "local", {ALL_TENANTS: "admin"}, login_at=self._clock())
 
     async def _by_session(self, token_id: str) -> AuthenticatedIdentity:
-        """Return the grants of the credential that started a session, which ends together with that credential."""
+        """Return the identity of the credential that started a session. The session ends with that credential."""
         if not token_id and self._local is not None:
             return self._local_identity(self._local)
         token = await self._tokens.find(token_id) if self._tokens is not None else None
@@ -230,7 +233,7 @@ class Authenticator:
         return identity
 
     def _token_identity(self, token: ApiToken) -> AuthenticatedIdentity:
-        """Return the grants of an API token. Raises Unauthenticated if it is no longer valid."""
+        """Return the identity of an API token, or raise `Unauthenticated` if it is no longer valid."""
         if token.expires_at <= self._clock():
             raise Unauthenticated("the token has expired")
         if token.suspended:
@@ -256,13 +259,14 @@ _ANONYMOUS_ADMIN: Final = AuthenticatedIdentity("anonymous", "none", {ALL_TENANT
 
 
 def caller_of(identity: AuthenticatedIdentity, credentials: RequestCredentials) -> Caller:
-    """The caller for the tenant that the request is about: the one it names, else its only one, else `default`.
+    """Build the `Caller` for the request's tenant.
 
-    Raises Forbidden for a tenant that is not the caller's, known or not.
+    That is the tenant that the request names, or else the caller's only tenant, or else `default`. Raises `Forbidden`
+    if the caller has no role in it, whether or not the tenant exists.
     """
     roles = identity.roles
     tenant = credentials.tenant
-    if tenant is None and len(roles) == 1:  # nearly always
+    if tenant is None and len(roles) == 1:  # the common case
         [(only, role)] = roles.items()
         for_all = only == ALL_TENANTS
         return Caller(
@@ -303,7 +307,7 @@ def caller_of(identity: AuthenticatedIdentity, credentials: RequestCredentials) 
 
 
 def printable(text: str, chars_max: int = 200) -> str:
-    """A name from outside, for subjects, logs and the audit: one line, nothing that a terminal would act on."""
+    """Sanitize an untrusted name for subjects, logs and audit records: one line, without control characters."""
     return "".join(char if char.isprintable() else "?" for char in text[:chars_max])
 
 

@@ -1,11 +1,11 @@
-"""JSON Web Tokens of an OpenID Connect issuer: a company's own login lets people in.
+"""Verifies the JSON Web Tokens of an OpenID Connect issuer.
 
-A token counts when one of the issuer's published keys has signed it, it names this audience, and its time is not over.
-Keys are fetched by the issuer's discovery document, kept for an hour, and fetched again when a token names one that is
-not known: at most every ten seconds, so that made-up tokens cost the issuer nothing. Only algorithms with a public key
-are taken, and only those that belong to the key: `none` and HMAC never.
+A token is valid if one of the issuer's published keys signed it, it names our audience, and it has not expired. Only
+public-key algorithms that match the key are accepted, never `none` or HMAC.
 
-While the issuer cannot be asked, nobody can tell whether a token that names an unknown key is good: that is a 503.
+Keys are found through the discovery document, and cached for an hour. A token with an unknown key causes another fetch,
+but at most every ten seconds, so that forged tokens cannot overload the issuer. While the issuer is unreachable, such a
+token cannot be checked, and gets a 503.
 """
 
 from __future__ import annotations
@@ -36,17 +36,17 @@ ALGORITHMS: Final = (*_RSA_ALGORITHMS, "ES256", "ES384", "ES512", "EdDSA")
 _GOOGLE: Final = "accounts.google.com"
 KEYS_CACHE_S: Final = 3600.0
 KEYS_STALE_S_MAX: Final = 86_400.0
-"""While the issuer cannot be asked its last keys go on for so long."""
+"""The maximum age of the cached keys that are used while the issuer is unreachable."""
 FETCH_PAUSE_S: Final = 10.0
 FETCH_TIMEOUT_S: Final = 10.0
 RENEW_TIMEOUT_S: Final = 2.0
-"""The same where the key is known already, and only its age asks for news: a login waits for nothing else."""
+"""The fetch timeout if the key is cached and merely old. It is short because a login is waiting."""
 DOCUMENT_BYTES_MAX: Final = 1024 * 1024
-KEYS_MAX: Final = 200  # of an issuer; those behind them are not looked at
-LEEWAY_S: Final = 30.0  # between the issuer's clock and ours
-groups_max: Final = 200  # of one login: issuers put no more into a token either
+KEYS_MAX: Final = 200  # further keys of the issuer are ignored
+LEEWAY_S: Final = 30.0  # allowed clock skew between the issuer and this node
+groups_max: Final = 200  # per login; issuers do not put more into a token either
 group_chars_max: Final = 200
-VERIFIED_MAX: Final = 10_000  # tokens whose signature need not be looked at again; some 300 bytes each
+VERIFIED_MAX: Final = 10_000  # cached verified tokens, of about 300 bytes each
 
 ISSUER_ERRORS: Final = (
     aiohttp.ClientError,
@@ -66,12 +66,12 @@ class BadIssuerResponse(ValueError):
 
 class _Key(NamedTuple):
     id: str | None
-    algorithms: tuple[str, ...]  # that it may verify
-    public: Any  # as `cryptography` has it
+    algorithms: tuple[str, ...]  # the algorithms that the key may verify
+    public: Any  # a `cryptography` public key
 
 
 class JwtVerifier:
-    """Of one issuer. Calls of it give the grants of a token."""
+    """Verifies the tokens of one issuer. Call it with a token to get the identity."""
 
     def __init__(
         self,
@@ -81,7 +81,7 @@ class JwtVerifier:
         clock: Callable[[], float] = clocks.elapsed,
         unix_clock: Callable[[], float] = clocks.wall,
     ) -> None:
-        """`settings` have an issuer, an audience or a client, and grants."""
+        """Create a verifier. `settings` must have an issuer, an audience or client id, and role mappings."""
         assert settings.oidc_issuer is not None
         self._issuer = settings.oidc_issuer
         # Google documents that its tokens can name the issuer without the scheme.
@@ -94,12 +94,16 @@ class JwtVerifier:
         self._unix_clock = unix_clock
         self._keys: list[_Key] = []
         self._fetched_at = self._tried_at = float("-inf")
-        self._problem = ""  # why the last try has brought no keys
+        self._problem = ""  # why the last key fetch failed
         self._fetching = asyncio.Lock()
         self._verified: OrderedDict[bytes, tuple[AuthenticatedIdentity, float]] = OrderedDict()
 
     async def __call__(self, token: str) -> AuthenticatedIdentity:
-        """Raises Unauthenticated, Forbidden when nothing is granted, Unavailable without the issuer's keys."""
+        """Return the identity in a token.
+
+        Raises `Unauthenticated` if the token is invalid, `Forbidden` if it maps to no role, and `Unavailable` without
+        the issuer's keys.
+        """
         digest = hashlib.sha256(token.encode()).digest()
         known = self._verified.get(digest)
         if known is not None and known[1] > self._unix_clock():
@@ -112,7 +116,7 @@ class JwtVerifier:
         return identity
 
     async def claims(self, token: str) -> Mapping[str, Any]:
-        """What the issuer says in a token that is good now. Raises as a call does, but for Forbidden."""
+        """Verify a token and return its claims. Raises `Unauthenticated` or `Unavailable`."""
         try:
             header = jwt.get_unverified_header(token)
         except jwt.PyJWTError:
@@ -132,7 +136,7 @@ class JwtVerifier:
                 issuer=self._issuer_names,
                 options={
                     "require": ["exp", "iss", "aud", "sub"],
-                    "verify_exp": False,  # all three below, by our own clock
+                    "verify_exp": False,  # all three are checked below with our own clock
                     "verify_nbf": False,
                     "verify_iat": False,
                 },
@@ -149,7 +153,7 @@ class JwtVerifier:
         return claims
 
     async def _key(self, id: str | None, algorithm: str) -> _Key:
-        """Raises Unauthenticated when the issuer has no such key, Unavailable when it cannot be asked."""
+        """Return a signing key. Raises `Unauthenticated` if it is unknown, or `Unavailable` if fetching failed."""
         key = self._find(id, algorithm)
         if key is None or self._clock() - self._fetched_at > KEYS_CACHE_S:
             await self._refresh(RENEW_TIMEOUT_S if self._is_usable(key) else FETCH_TIMEOUT_S)
@@ -168,7 +172,7 @@ class JwtVerifier:
         return key is not None and self._clock() - self._fetched_at <= KEYS_STALE_S_MAX
 
     def _find(self, id: str | None, algorithm: str) -> _Key | None:
-        """A token that names no key has the one without a name, or the only one there is."""
+        """Find a cached key. A token without a key id gets the key without an id, or the only suitable key."""
         found = [key for key in self._keys if algorithm in key.algorithms]
         named = [key for key in found if key.id == id]
         if not named and id is None and len(found) == 1:
@@ -176,7 +180,7 @@ class JwtVerifier:
         return named[0] if named else None
 
     async def _refresh(self, timeout_s: float) -> None:
-        """Ask the issuer, unless somebody did a moment ago."""
+        """Fetch the issuer's keys, unless that was tried recently."""
         async with self._fetching:
             if self._clock() - self._tried_at < FETCH_PAUSE_S:
                 return
@@ -192,7 +196,7 @@ class JwtVerifier:
             else:
                 self._problem = ""
                 self._fetched_at = self._clock()
-            self._tried_at = self._clock()  # not when the client has gone meanwhile: then the next one asks
+            self._tried_at = self._clock()  # skipped on cancellation, so the next request tries again
 
     async def _fetch_keys(self) -> list[_Key]:
         discovery = await discover(self._issuer, self._fetch)
@@ -204,7 +208,7 @@ class JwtVerifier:
                 continue
             try:
                 keys.append(_Key(each.get("kid"), algorithms, jwt.PyJWK(each, algorithms[0]).key))
-            except jwt.PyJWTError:  # of a kind that this version does not know
+            except jwt.PyJWTError:  # an unsupported key type
                 continue
         return keys
 
@@ -229,13 +233,16 @@ class JwtVerifier:
 
 
 def _groups(values: Iterable[str]) -> tuple[str, ...]:
-    """Those that go with each call to the leader, the same ones each time."""
+    """Return a bounded, deterministic selection of groups, which is sent with every call to the leader."""
     fitting = sorted(value for value in values if len(value) <= group_chars_max)
     return tuple(fitting[:groups_max])
 
 
 def _algorithms_of(key: Mapping[str, Any]) -> tuple[str, ...]:
-    """What a published key may verify: the one that it names, else all of its type. HMAC has no public key."""
+    """Return the algorithms that a key may verify: the one that it names, or else all of its type.
+
+    HMAC keys get none, because they have no public key.
+    """
     fitting: tuple[str, ...] = ()
     match key.get("kty"), key.get("crv"):
         case "RSA", _:
@@ -253,7 +260,7 @@ def _algorithms_of(key: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def _check_time(claims: Mapping[str, Any], now: float) -> None:
-    """`exp`, `nbf` and `iat`, with some leeway. Raises Unauthenticated."""
+    """Check `exp`, `nbf` and `iat`, allowing for clock skew. Raises `Unauthenticated`."""
     if _time_claim(claims, "exp", default=now) <= now - LEEWAY_S:
         raise Unauthenticated("the token has expired")
     ahead_s = max(_time_claim(claims, name, default=now) for name in ("nbf", "iat")) - now
@@ -274,7 +281,7 @@ def _time_claim(claims: Mapping[str, Any], name: str, *, default: float) -> floa
 
 
 def describe_issuer_error(error: BaseException) -> str:
-    """In few words, for the log."""
+    """Describe an error briefly for the log."""
     if isinstance(error, TimeoutError):
         return "no answer in time"
     return printable(str(error) or type(error).__name__, 1000)
@@ -311,7 +318,7 @@ def _values(claim: object) -> Iterator[str]:
 
 
 async def discover(issuer: str, fetch: Fetch) -> Mapping[str, Any]:
-    """What the issuer says of itself: where its keys and endpoints are. Raises what stands in `NOT_HAD`."""
+    """Fetch the discovery document, which lists keys and endpoints. Raises the errors in `ISSUER_ERRORS`."""
     discovery = msgspec.json.decode(await fetch(f"{issuer.rstrip('/')}/.well-known/openid-configuration"))
     if discovery["issuer"] != issuer:
         raise BadIssuerResponse(
@@ -323,12 +330,15 @@ async def discover(issuer: str, fetch: Fetch) -> Mapping[str, Any]:
 
 
 async def fetch_document(url: str) -> bytes:
-    """A small document over https, or http on this machine. Raises ValueError, aiohttp.ClientError, TimeoutError."""
+    """Fetch a small document over HTTPS, or over HTTP on loopback.
+
+    Raises `ValueError`, `aiohttp.ClientError` or `TimeoutError`.
+    """
     return document_of(url, *await call_issuer(url))
 
 
 def document_of(url: str, status: int, content: bytes) -> bytes:
-    """Return the body of a successful response. Raises BadResponse for any other status."""
+    """Return the body of a successful response. Raises `BadIssuerResponse` for any other status."""
     if status != 200:
         is_outage = status == 429 or status >= 500
         advice = "" if is_outage else "; check `--oidc-issuer`, and that nodes may fetch this URL"
@@ -337,7 +347,7 @@ def document_of(url: str, status: int, content: bytes) -> bytes:
 
 
 def checked_url(url: str) -> str:
-    """An address that tokens may go to. Raises ValueError."""
+    """Return the URL if it is safe to send tokens to, or raise `ValueError`."""
     parts = urlsplit(url)
     if parts.scheme != "https" and not (parts.scheme == "http" and is_loopback(parts.hostname or "")):
         raise ValueError(f"{url} is not https://")
@@ -347,7 +357,7 @@ def checked_url(url: str) -> str:
 async def call_issuer(
     url: str, form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
 ) -> tuple[int, bytes]:
-    """Status and body, of a POST where there is a form. Raises as `fetch_document`."""
+    """Send a GET, or a POST with `form`, and return the status and body. Errors are as in `fetch_document`."""
     timeout = aiohttp.ClientTimeout(total=FETCH_TIMEOUT_S)
     method = "GET" if form is None else "POST"
     async with (

@@ -1,7 +1,8 @@
-"""The credential of a node for the user that runs it: made at each start, gone at its end.
+"""The local credential for the user that runs a node. It is created at startup and removed at shutdown.
 
-It is written to two places, 0600: where programs of the same user look by the node's address (thaiyyal/credentials.py),
-and into the data directory, so that whoever may read that can always get in (`thaiyyal-node access recover`).
+It is written to two files with mode 0600. The same user's programs find one of them by the node's address
+(thaiyyal/_transport/credentials.py). The other is in the data directory, so anyone who can read that can always regain
+access (`thaiyyal-node access recover`).
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ IN_DATA_DIR: Final = "local-access.json"
 
 
 class LocalCredential:
-    """One node's. The repr shows nothing of it."""
+    """The local credential of one node. Its repr does not reveal the token."""
 
     __slots__ = ("_paths", "_token", "subject")
 
@@ -37,13 +38,13 @@ class LocalCredential:
         self.subject = local_subject()
 
     def matches(self, token: str) -> bool:
-        """In constant time."""
+        """Compare a token with this credential in constant time."""
         return hmac.compare_digest(token.encode("utf-8", "replace"), self._token.encode())
 
     def publish(
         self, data_dir: Path, *, url: str, host: str, port: int, ca: str = "", public_url: str = ""
     ) -> None:
-        """Write it for the node that listens at `host` and `port`."""
+        """Write the credential files for the node that listens on `host` and `port`."""
         document = {
             "url": url,
             "token": self._token,
@@ -90,8 +91,11 @@ class LocalCredential:
 
 
 def _remove_stale_files(directory: Path) -> None:
-    """Files of this machine's nodes that were killed. Of processes that cannot be seen from here, as those outside of a
-    container that shares the home directory, nobody here knows whether they live."""
+    """Remove the credential files of local nodes that were killed.
+
+    Files from another PID namespace are left alone, because their processes are not visible here. This happens if a
+    container shares the home directory.
+    """
     own_namespace = _pid_namespace()
     for path in directory.glob(f"{socket.gethostname()}_*.json"):
         with contextlib.suppress(OSError, ValueError, TypeError, AttributeError):
@@ -106,7 +110,7 @@ def _remove_stale_files(directory: Path) -> None:
 
 
 def _pid_namespace() -> str:
-    """Where this process has its number."""
+    """Return an identifier of this process's PID namespace, or an empty string."""
     try:
         return os.readlink("/proc/self/ns/pid")
     except OSError:
@@ -114,7 +118,7 @@ def _pid_namespace() -> str:
 
 
 def local_subject() -> str:
-    """The user that runs this process, as the audit log calls them."""
+    """Return the audit log subject of the user that runs this process."""
     return f"local:{_user()}"
 
 

@@ -1,12 +1,12 @@
-"""People log in at their company's OpenID Connect issuer, and this node talks to it for them.
+"""The OpenID Connect client through which users log in with SSO.
 
-A command goes by the device flow (RFC 8628), the console by the code flow with PKCE (RFC 7636). Nothing is kept here
-between two requests, so any node goes on with what another has begun. The secret of a console's login is its verifier,
-which stays in the tab; `state` and `nonce` are made of it, so that both can be checked without a memory.
-A device login carries its state in the device code that the command polls with.
+The CLI uses the device flow (RFC 8628), and the console uses the authorization code flow with PKCE (RFC 7636). The node
+stores no login state between requests, so any node can finish a login that another started. The secret of a console
+login is its verifier, which stays in the browser tab. `state` and `nonce` are derived from it, so both can be checked
+statelessly. A device login carries its state in the device code that the CLI polls with.
 
-Endpoints are those of the issuer's discovery document, over https, or http on this machine. An issuer that does not
-answer, or makes no sense, is a 503; what it refuses has an error of its own.
+Endpoints come from the issuer's discovery document, and must use HTTPS unless they are on loopback. An unreachable
+issuer or an invalid response causes a 503. A rejection by the issuer has its own error.
 """
 
 from __future__ import annotations
@@ -58,17 +58,22 @@ from node.errors import Forbidden, Overloaded, Unavailable
 log = logging.getLogger(__name__)
 
 CALLS_MAX: Final = 50
-"""Under way to the issuer at once; it may take ten seconds for each."""
+"""The most concurrent requests to the issuer. Each can take ten seconds."""
 SCOPES: Final = ("openid", "profile", "email", "groups", "offline_access")
-"""What is asked for, where the issuer has it. The claim that gives roles is in one of them, and the last one gives a
-refresh token."""
+"""The scopes to request if supported. One provides the role claim, and the last a refresh token."""
 AGE_S_MAX: Final = 10 * 365 * 86400
-"""Of the session at the issuer. It turns nobody away: who asks for an age is told `auth_time`, and only by that a login
-which was renewed is known from a new one (OpenID Connect Core, 3.1.2.1)."""
+"""The `max_age` of a normal login, which is so large that it rejects no session.
+
+Sending it makes the issuer return `auth_time`, which is the only way to tell a renewed login from a new one (OpenID
+Connect Core, 3.1.2.1).
+"""
 FRESH_AGE_S_MAX: Final = 1
-"""The same for a fresh login, beside `prompt=login`: an issuer may heed only one of them. Not 0: oidc-provider turns
-that into the prompt, which its device flow does not have, and then neither asks anybody nor tells `auth_time`."""
-INTERVAL_S: Final = 5.0  # between two questions of a command, where the issuer says nothing (RFC 8628, 3.2)
+"""The `max_age` of a fresh login. It is sent with `prompt=login`, because an issuer may honour only one.
+
+It must not be 0. oidc-provider converts 0 to the prompt, which its device flow lacks, and then neither reauthenticates
+the user nor returns `auth_time`.
+"""
+INTERVAL_S: Final = 5.0  # the default polling interval of the device flow (RFC 8628, 3.2)
 RENEWAL_CACHE_S: Final = 5.0
 RENEWALS_MAX: Final = 1000
 DEVICE_CODE_S_MAX: Final = 3600.0
@@ -83,17 +88,17 @@ _SECRET_FIELDS: Final = ("code", "code_verifier", "device_code", "refresh_token"
 
 
 class IssuerTransport(Protocol):
-    """As `call_issuer`."""
+    """Sends an HTTP request to the issuer, like `call_issuer`."""
 
     def __call__(
         self, url: str, form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
     ) -> Awaitable[tuple[int, bytes]]:
-        """Status and body."""
+        """Return the status and body of the response."""
         ...
 
 
 class DeviceCode(Struct, frozen=True):
-    """What somebody types into a browser, and what the command asks with meanwhile."""
+    """The code that the user enters in a browser, and the device code that the CLI polls with."""
 
     device_code: str
     user_code: str
@@ -104,13 +109,13 @@ class DeviceCode(Struct, frozen=True):
 
 
 class DeviceLoginPending(Struct, frozen=True):
-    """Nobody has typed the code in yet. `slow_down`: ask 5 s later than before from now on."""
+    """A device login whose code has not been entered yet. `slow_down` adds 5 s to the polling interval."""
 
     slow_down: bool
 
 
 class OidcLogin(Struct, frozen=True):
-    """`token` is what lets in here."""
+    """A completed SSO login. `token` is the JWT that this API accepts."""
 
     token: str
     expires_in_s: float
@@ -127,7 +132,7 @@ class _Response(NamedTuple):
 
 
 class _Renewal:
-    """What came of a refresh token. `at`: when it was shown first."""
+    """The cached result of using a refresh token. `at` is when the token was first presented."""
 
     def __init__(self, at: float) -> None:
         self.at = at
@@ -136,7 +141,7 @@ class _Renewal:
 
 
 class OidcClient:
-    """Of one node. `settings` have an issuer and a client."""
+    """Runs the login flows for one node. `settings` must have an issuer and a client id."""
 
     def __init__(
         self,
@@ -206,7 +211,7 @@ class OidcClient:
             raise self._report_unavailable(error) from None
 
     async def finish_device(self, device_code: str) -> OidcLogin | DeviceLoginPending:
-        """Once per interval, until it is a login."""
+        """Poll a device login. Call this once per interval until it returns an `OidcLogin`."""
         wrapped = _WRAPPED_CODE.fullmatch(device_code)
         verifier, fresh_since, code = wrapped.groups() if wrapped else ("", "0", device_code)
         form = {"grant_type": "urn:ietf:params:oauth:grant-type:device_code", "device_code": code}
@@ -229,9 +234,9 @@ class OidcClient:
     # ---- the code flow ----------------------------------------------------------------------------------------
 
     async def begin_browser(self, page: str, *, fresh: bool = False) -> tuple[str, str]:
-        """Where to send the browser that shows `page`, and the verifier that it keeps meanwhile.
+        """Start a browser login that returns to `page`. Return the issuer's URL and the verifier to store.
 
-        `fresh`: the issuer has the person prove who they are, even if it knows them still.
+        `fresh` makes the issuer authenticate the user again, even if it has a session.
         """
         discovery = await self._get_discovery()
         verifier = secrets.token_urlsafe(32)
@@ -245,7 +250,7 @@ class OidcClient:
             **_challenge(verifier),
         }
         if "fragment" in discovery.get("response_modes_supported", ()):
-            parameters["response_mode"] = "fragment"  # then the code reaches the page, and no log of a server
+            parameters["response_mode"] = "fragment"  # keeps the code out of server logs
         try:
             endpoint = checked_url(discovery["authorization_endpoint"])
         except ISSUER_ERRORS as error:
@@ -253,7 +258,7 @@ class OidcClient:
         return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(parameters)}", verifier
 
     async def finish_browser(self, page: str, *, code: str, state: str, verifier: str) -> OidcLogin:
-        """`page` is that of the beginning. Raises ApiError for a state that this verifier does not have."""
+        """Finish the browser login that started on `page`. Raises `ApiError` if `state` does not fit the verifier."""
         if not hmac.compare_digest(state.encode(), _derive(verifier, "state").encode()):
             error = invalid_value("state", "is not that of the login which this tab has begun")
             error.what_to_do = "Log in again."
@@ -267,13 +272,13 @@ class OidcClient:
         response = await self._post("token_endpoint", form)
         return await self._login(response, "the authorization code flow", _derive(verifier, "nonce"))
 
-    # ---- later ------------------------------------------------------------------------------------------------
+    # ---- renewal and logout --------------------------------------------------------------------------------
 
     async def renew(self, refresh_token: str) -> OidcLogin:
-        """Raises ApiError login_expired when only a new login helps.
+        """Exchange a refresh token for a new login, or raise `login_expired` if the user must log in again.
 
-        An issuer may take each refresh token once, and the tabs of a browser ask with the same one at the same moment:
-        who comes a little later gets the same answer.
+        An issuer may accept each refresh token only once, but several browser tabs can send the same one together. The
+        result is therefore cached briefly and shared.
         """
         now = self._clock()
         while self._renewals and next(iter(self._renewals.values())).at < now - RENEWAL_CACHE_S:
@@ -291,9 +296,9 @@ class OidcClient:
             return renewal.login
 
     async def log_out(self, refresh_token: str) -> tuple[AuthenticatedIdentity | None, bool]:
-        """Whose login it was (None: the issuer does not say), and whether it was taken back.
+        """Revoke a refresh token. Return its owner's identity, if known, and whether it was revoked.
 
-        A refresh token does not show whose it is, and a revocation answers nothing: so it is renewed a last time.
+        Neither the token nor the revocation response names the owner, so the token is first renewed one last time.
         """
         renewal = self._renewals.pop(hashlib.sha256(refresh_token.encode()).digest(), None)
         login = renewal.login if renewal is not None else None
@@ -305,7 +310,7 @@ class OidcClient:
         except NoRoleAssigned as error:
             identity = error.identity
         except (ApiError, Unavailable):
-            pass  # it is taken back all the same
+            pass  # revoke it anyway
         is_revoked = await self._revoke(refresh_token)
         if login is not None and login.refresh_token and login.refresh_token != refresh_token:
             await self._revoke(login.refresh_token)
@@ -316,7 +321,7 @@ class OidcClient:
         return await self._login(await self._post("token_endpoint", form), "token refresh")
 
     async def _revoke(self, refresh_token: str) -> bool:
-        """False where the issuer cannot take a login back (RFC 7009)."""
+        """Revoke a refresh token (RFC 7009). Return False if the issuer does not support revocation."""
         if "revocation_endpoint" not in await self._get_discovery():
             return False
         form = {"token": refresh_token, "token_type_hint": "refresh_token"}
@@ -326,11 +331,13 @@ class OidcClient:
             raise self._refusal(error, "token revocation")
         return True
 
-    # ---- what all of them do ----------------------------------------------------------------------------------
+    # ---- shared by all flows -------------------------------------------------------------------------------
 
     async def _login(self, response: _Response, flow: str, nonce: str | None = None) -> OidcLogin:
-        """Of the tokens of an answer the first that lets in here: some issuers put the groups into the one for the
-        client, others into the one for the API."""
+        """Build a login from the first token in the response that this API accepts.
+
+        Some issuers put the groups into the ID token, and others into the access token.
+        """
         if response.error is not None:
             raise grant_refusal(response.error) or self._refusal(response.error, flow)
         body = response.body
@@ -424,7 +431,7 @@ class OidcClient:
         return [self._prefers_basic_auth, not self._prefers_basic_auth]
 
     async def _send(self, url: str, form: dict[str, str], basic_auth: bool) -> _Response:
-        """Send one request with the client's credentials (RFC 6749, 2.3.1). Raises the errors in `NOT_HAD`."""
+        """Send one request with the client's credentials (RFC 6749, 2.3.1). Raises the errors in `ISSUER_ERRORS`."""
         headers = {"Accept": "application/json"}
         secret = "" if self._secret_file is None else self._secret_file.read_text().strip()
         credentials = base64.b64encode(
@@ -458,7 +465,7 @@ class OidcClient:
             self._calls_in_flight -= 1
 
     def _report_unavailable(self, error: BaseException) -> Unavailable:
-        self._discovered_at = float("-inf")  # its endpoints may be elsewhere by now
+        self._discovered_at = float("-inf")  # repeat the discovery, in case the endpoints have moved
         log.warning(
             "the OIDC issuer cannot be asked",
             extra={"event": "api.oidc_issuer", "reason": describe_issuer_error(error)},
@@ -482,7 +489,7 @@ def _challenge(verifier: str) -> dict[str, str]:
 
 
 def _derive(verifier: str, purpose: str) -> str:
-    """Tells nobody the verifier."""
+    """Derive a value from the verifier without revealing it."""
     return _base64url(hmac.digest(verifier.encode(), purpose.encode(), "sha256"))
 
 
@@ -491,5 +498,5 @@ def _base64url(digest: bytes) -> str:
 
 
 def _display_url(url: object) -> str:
-    """An address that people open. Raises ValueError."""
+    """Validate and sanitize a URL that a user will open. Raises `ValueError`."""
     return printable(checked_url(str(url)), 2000)

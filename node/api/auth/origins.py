@@ -1,8 +1,8 @@
-"""Which web pages may change something here: those that this node serves, under every name that browsers have for it.
+"""Cross-origin protection: only the web pages that this node serves may change anything.
 
-A browser names the page that asks in `Origin`, and the server that it asks in `Host`: for a node's own page they are
-the same. A proxy may put a `Host` of its own there. Then two things still say whose page it is: `Sec-Fetch-Site`, which
-no page can write, and which browsers send over https and to localhost; and the public URLs that the operator has named.
+For a node's own page, the `Origin` header matches `Host`. A proxy may rewrite `Host`, so two other proofs are accepted.
+One is `Sec-Fetch-Site`, which pages cannot forge, and which browsers send over HTTPS and to localhost. The other is a
+match with a configured public URL.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 
 def normalize_origin(url: str) -> str:
-    """`https://flows.example.org` of `HTTPS://Flows.example.org:443/`, as browsers write it.
+    """Return the origin of a URL as browsers write it, in lowercase and without a default port.
 
-    Raises ValueError for what is no address of a whole server: a page of ours is at the root of one.
+    Raises `ValueError` unless the URL is the root of a server, which is where the console must be.
     """
     parts = urlsplit(url)
     host, port = parts.hostname, parts.port
@@ -42,25 +42,22 @@ def normalize_origin(url: str) -> str:
 
 
 class OriginPolicy:
-    """Of one node."""
+    """Checks the origin and host of the requests to one node."""
 
     def __init__(self, public_urls: Sequence[str]) -> None:
-        """Raises ValueError, see `origin_of`."""
+        """Trust these public URLs. Raises `ValueError` as `normalize_origin` does."""
         self._public = frozenset(normalize_origin(url) for url in public_urls)
         self._public_hosts = frozenset(urlsplit(url).hostname for url in self._public)
 
     def check_origin(self, headers: Mapping[str, str]) -> None:
-        """A web page of another origin must not start or cancel anything here, whatever the browser sends along.
-
-        Raises ApiError cross_origin.
-        """
+        """Raise `cross_origin` for a request from a page of another origin, whatever credentials it has."""
         page = headers.get("Origin")
         if page is None or headers.get("Sec-Fetch-Site") == "same-origin":
             return
         host = headers.get("Host", "")
         try:
             origin = normalize_origin(page)
-        except ValueError:  # `null`, for one
+        except ValueError:  # such as `null`
             raise ApiError(
                 "cross_origin",
                 f"the request comes from a page of {page[:200]}; only this node's own pages may do that",
@@ -76,17 +73,16 @@ class OriginPolicy:
         )
 
     def check_site(self, headers: Mapping[str, str]) -> None:
-        """The same where a GET counts, too: that of a picture or a link has no `Origin`. Raises ApiError
-        cross_origin."""
+        """Apply `check_origin`, and also reject cross-site GETs from images and links, which have no `Origin`."""
         self.check_origin(headers)
         if "Origin" not in headers and headers.get("Sec-Fetch-Site") in ("cross-site", "same-site"):
             text = "the request comes from a page of another site; only this node's own pages may do that"
             raise ApiError("cross_origin", text)
 
     def redirect_origin(self, headers: Mapping[str, str]) -> str:
-        """The origin of the page that asks, where browsers can be led back to: it is named here, or was called so.
+        """Return the origin of the requesting page, as a safe target for a login redirect.
 
-        Raises ApiError cross_origin.
+        It must be a public URL or match `Host`. Otherwise, this raises `cross_origin`.
         """
         page, host = headers.get("Origin", ""), headers.get("Host", "")
         with contextlib.suppress(ValueError):
@@ -105,17 +101,14 @@ class OriginPolicy:
         return origin in self._public or origin == _origin_of_host(host, urlsplit(origin).scheme)
 
     def check_host(self, headers: Mapping[str, str]) -> None:
-        """Without a login, a page of another site could call this node by a name of its own that leads to loopback.
-
-        Raises ApiError cross_origin.
-        """
+        """Raise `cross_origin` for an unknown host name. This protects an open API from DNS rebinding."""
         host_header = headers.get("Host", "localhost")
         try:
             host = urlsplit(f"//{host_header}").hostname or ""
         except ValueError:
             host = host_header
         if "." not in host or _is_ip_address(host) or host in self._public_hosts:
-            return  # nobody has pages at a name without a dot
+            return  # no public site has a name without a dot
         raise ApiError(
             "cross_origin",
             f"the API is open on this machine, and answers to localhost and addresses, not to {host[:200]}",

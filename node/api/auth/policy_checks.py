@@ -1,7 +1,8 @@
-"""Where a tenant has rules or grants: may this call go on? Without them its role says so (node/rights/permissions.py).
+"""Authorizes a call against its tenant's policies and temporary grants.
 
-A route says what its permission is asked for (`Route.thing`). What is only found on the way, as the workflow of an
-execution, is judged where it is looked up (node/coordinator/leader/rights.py).
+Without any, the caller's role decides (node/authorization/permissions.py). A route declares the resource that its
+permission applies to. A resource that is known only later, such as the workflow of an execution, is checked where it is
+looked up (node/coordinator/leader/security/authorizer.py).
 """
 
 from __future__ import annotations
@@ -20,29 +21,29 @@ from node.coordinator.leader.security.authorization_context import raise_denied
 
 @runtime_checkable
 class PolicyChecker(Protocol):
-    """What the node knows of rules and grants."""
+    """Evaluates the policies and temporary grants that a node knows."""
 
     def are_given(self, caller: Caller) -> bool | None:
-        """Are there any for its tenant? None: the leader has to be asked."""
+        """Return whether the caller's tenant has policies or grants, or None if only the leader knows."""
         ...
 
     async def learn(self, tenant: str) -> bool:
-        """The same, by the leader. Raises Unavailable."""
+        """Ask the leader whether a tenant has policies or grants. Raises `Unavailable`."""
         ...
 
     def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:
-        """At once, and for a third of the time. False: `verdict` has to be asked."""
+        """Return whether the call is known to be permitted. If not, use `verdict`, which is three times slower."""
         ...
 
     async def verdict(
         self, caller: Caller, permission: Permission, thing: PolicyResource
     ) -> AuthorizationDecision:
-        """May be some seconds old on nodes without a replica."""
+        """Evaluate the policies for a call. On a node without a replica, the result may be a few seconds stale."""
         ...
 
 
 def caller_for_route(caller: Caller, route: Route) -> Caller:
-    """The caller as it goes on."""
+    """Return the caller with the route's permission attached. A dry run counts as already approved."""
     if route.is_dry_run:
         return replace(caller, asks=route.permission_name, agreed=(DRY_RUN,))
     return replace(caller, asks=route.permission_name)
@@ -51,19 +52,21 @@ def caller_for_route(caller: Caller, route: Route) -> Caller:
 async def enforce_policy(
     policies: PolicyChecker, caller: Caller, permission: Permission, thing: PolicyResource
 ) -> None:
-    """Raises Forbidden, and AgreementNeeded."""
+    """Raise `Forbidden` or `AgreementNeeded` unless the policies permit the call now."""
     verdict = await policies.verdict(caller, permission, thing)
     if verdict.answer == "no" or (verdict.answer == "held" and permission is not Permission.LOOK):
-        raise_denied(caller, permission, thing, verdict)  # to look, and to agree, needs no agreement
+        # `LOOK` calls, which include approving, never need approval themselves
+        raise_denied(caller, permission, thing, verdict)
 
 
 def resource_of_route(route: Route, parameters: Mapping[str, str]) -> PolicyResource | None:
-    """None: it is found on the way."""
+    """Return the resource that a route's permission applies to, or None if there is none to check up front."""
     if route.resource == CHECKED_ON_LOOKUP:
         return None
     if route.resource:
         kind, _, parameter = route.resource.partition(" ")
         return PolicyResource(kind, parameters[parameter] if parameter else "")
-    if route.permission is Permission.LOOK:  # who gets in may ask who they are, and why they may not
+    # any authenticated caller may ask who they are, and why they are denied
+    if route.permission is Permission.LOOK:
         return None
     return CLUSTER if PERMISSION_REQUIREMENTS[route.permission].everywhere else TENANT

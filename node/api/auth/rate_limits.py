@@ -1,4 +1,4 @@
-"""How often one caller may ask: a token bucket each, on this node alone."""
+"""Limits the request rate of each caller with a token bucket. The limits apply per node."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from typing import Final
 from node.errors import Overloaded
 
 BURST_S: Final = 2.0
-"""So many seconds' worth may come at once: a page that opens asks for several things."""
+"""The burst size, in seconds of the rate. A page sends several requests when it loads."""
 CALLERS_MAX: Final = 10_000
-"""Those who asked last; some 200 bytes each. Who is forgotten begins with a full bucket."""
+"""The most recent callers to track, at about 200 bytes each. An evicted caller gets a full bucket."""
 
 
 class CallerRateLimiter:
-    """Owner of the buckets."""
+    """Holds the token bucket of each caller."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()  # who -> (left, at)
+        self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()  # caller -> (tokens left, time)
 
     def take(self, who: str, per_s_max: float, *, limit: str) -> None:
-        """Count one request. Raises Overloaded, with the time until the next one is let in."""
+        """Count one request, or raise `Overloaded` with the time until the next one is allowed."""
         now = self._clock()
         full = max(per_s_max * BURST_S, 1.0)
         left, at = self._buckets.get(who, (full, now))

@@ -1,4 +1,4 @@
-"""Who is let in to a route: by what a request shows, at the caller's rate, and by role or by rules and grants."""
+"""Admits requests to routes: authentication, rate limits, and authorization by role or policy."""
 
 from __future__ import annotations
 
@@ -33,11 +33,14 @@ if TYPE_CHECKING:
     from node.api.server import ApiRequest
 
 FAILED_LOGINS_PER_S_MAX: Final = 20.0
-"""From one address: nobody guesses 256 bits, but each try costs time and a line of the audit log."""
+"""The rate limit for failed logins from one address.
+
+Nobody can guess 256 bits, but each attempt costs time and an audit record.
+"""
 
 
 class DocumentsOnly(Forbidden):
-    """A token for trusted documents has asked for something else."""
+    """Raised if a token that is limited to trusted GraphQL documents is used for anything else."""
 
     what_to_do = (
         "Send a `documentId` to /v1/graphql. An admin trusts another document by `thaiyyal-node access documents put "
@@ -52,7 +55,7 @@ class _Run(Protocol):
 
 
 class RequestGuard:
-    """Of one server."""
+    """Authenticates, rate-limits and authorizes the requests of one server."""
 
     def __init__(
         self,
@@ -76,8 +79,10 @@ class RequestGuard:
         parameters: Mapping[str, str],
         headers: Mapping[str, str] | None = None,
     ) -> tuple[Caller, RequestCredentials | None]:
-        """Who asks, when the route is for them, and by what. `headers`: in the place of the request's own. Raises
-        Unauthenticated, Forbidden, Overloaded."""
+        """Admit a request to a route, and return the caller and its credentials.
+
+        `headers` overrides the request's own headers. Raises `Unauthenticated`, `Forbidden` or `Overloaded`.
+        """
         address = request.remote or ""
         if route.permission is Permission.OPEN:
             caller = Caller("anonymous", DEFAULT_TENANT, "", "none", address, request.request_id)
@@ -115,7 +120,7 @@ class RequestGuard:
             credentials = credentials._replace(tenant=min(identity.roles, default=None))
         try:
             caller = caller_of(identity, credentials)
-        except Forbidden:  # the audit log says who was denied
+        except Forbidden:  # set the caller, so that the audit log names who was denied
             set_caller(Caller(identity.subject, "", "", identity.method, address, request.request_id))
             raise
         self._activity.record_login(caller, time.monotonic())
@@ -131,7 +136,7 @@ class RequestGuard:
         return await self.authorize(caller, route, parameters), credentials
 
     async def charge_extra_request(self, credentials: RequestCredentials | None) -> None:
-        """A request asks for one more change: towards the caller's rate it is one more request. Raises as `let_in`."""
+        """Charge a further mutation in one request to the caller's rate limit. Raises the errors of `admit`."""
         if (
             credentials is not None
             and (identity := await self._authenticator.authenticate(credentials)).requests_per_s_max
@@ -144,7 +149,10 @@ class RequestGuard:
             self._run(change_requests.pass_on(login), name="api.login_seen")
 
     async def authorize(self, caller: Caller, route: Route, parameters: Mapping[str, str]) -> Caller:
-        """The caller as it goes on: by rules and grants where there are any, else by its role. Raises Forbidden."""
+        """Authorize a call, and return the caller to continue with, or raise `Forbidden`.
+
+        The tenant's policies and temporary grants decide if there are any. Otherwise, the role does.
+        """
         policies = self._node.policies
         if policies is not None and caller.method != RECOVERY and route.permission is not Permission.OPEN:
             has_policies = policies.are_given(caller)
@@ -170,8 +178,10 @@ class RequestGuard:
         parameters: Mapping[str, str],
         headers: Mapping[str, str],
     ) -> bool:
-        """Return whether an open stream's credentials are still valid and permitted. A stream that cannot be checked
-        stays open, unless the node has been without a leader for too long."""
+        """Return whether an open stream's credentials are still valid and permitted.
+
+        A stream that cannot be checked stays open, unless the node has been without a leader for too long.
+        """
         if credentials is None:
             return True
         try:

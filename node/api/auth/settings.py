@@ -1,4 +1,4 @@
-"""Who gets into the HTTP API of a node, and over which transport: the settings, checked as a whole."""
+"""The authentication and TLS settings of a node's HTTP API, and their validation."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AccessSettings:
-    """Without any of them: a login for everybody, TLS where the port is not on loopback."""
+    """Authentication and TLS settings. By default, everyone must log in, and non-loopback addresses use TLS."""
 
     open: bool = False
     """Disables authentication, so anyone who reaches the API has full access. Allowed only on a loopback address."""
@@ -43,7 +43,7 @@ class AccessSettings:
     """File with the OIDC client secret, if the issuer assigned one. The file is read on each use."""
 
     def check(self, host: str) -> None:
-        """Raises ValueError where they contradict each other, or the address that the API listens on."""
+        """Raise `ValueError` if the settings conflict with each other or with the address that the API binds."""
         loopback = is_loopback(host)
         if self.open and not loopback:
             raise ValueError(f"without a login the API must be on loopback, not on {host}")
@@ -74,16 +74,19 @@ class AccessSettings:
 
     @property
     def oidc_audiences(self) -> tuple[str, ...]:
-        """Whom tokens of the issuer may be for."""
+        """The audiences that are accepted in the issuer's tokens."""
         return tuple(each for each in (self.oidc_audience, self.oidc_client_id) if each)
 
     def uses_tls(self, host: str) -> bool:
-        """Does the API that listens at `host` speak TLS?"""
+        """Return whether an API that listens on `host` uses TLS."""
         return not self.insecure and (self.tls or self.tls_cert is not None or not is_loopback(host))
 
 
 def parse_grant(text: str) -> tuple[str, str, str]:
-    """(value of the claim, role, tenant) of `VALUE=ROLE@TENANT`; without a tenant: of all. Raises ValueError."""
+    """Parse `VALUE=ROLE@TENANT` into the claim value, role and tenant, or raise `ValueError`.
+
+    Without `@TENANT`, the role applies to all tenants.
+    """
     value, _, grant = text.rpartition("=")
     role, _, tenant = grant.partition("@")
     if not value or role not in ROLES:
@@ -94,7 +97,7 @@ def parse_grant(text: str) -> tuple[str, str, str]:
 
 
 def is_loopback(host: str) -> bool:
-    """Does this name or address stay on this machine?"""
+    """Return whether a host name or IP address is a loopback address."""
     if host == "localhost":
         return True
     try:

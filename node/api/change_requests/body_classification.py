@@ -1,4 +1,4 @@
-"""What is marked in the body of a call that has to wait for an agreement: `Route.marked` says it, by these."""
+"""Helpers with which a route finds the classified data in the body of a change request."""
 
 from __future__ import annotations
 
@@ -23,8 +23,11 @@ if TYPE_CHECKING:
 
 
 class BodyClassification(NamedTuple):
-    """`places`: classes by the path to a field, () for the whole. It is about `subjects`, which are digests, and about
-    all whom the rows `sources` are about."""
+    """The data classes and data subjects of a request body.
+
+    `places` maps field paths to data classes, where `()` is the whole body. The body concerns the digests in
+    `subjects`, and all subjects of the rows in `sources`.
+    """
 
     places: Mapping[tuple[str, ...], DataClasses] = {}
     subjects: bytes = b""
@@ -35,8 +38,11 @@ BodyClassifier = Callable[["Call", bytes], Awaitable[BodyClassification]]
 
 
 def decode_if_classifiable(call: Call, body: bytes) -> Any:
-    """The body as the struct of its route; None: nothing in it can be marked. Raises ApiError where the tenant marks
-    anything: what cannot be read would be kept as it is."""
+    """Decode a body as its route's struct, or return None if it cannot contain classified data.
+
+    If the tenant uses classification, an invalid body raises `ApiError`, because it would otherwise be stored
+    unencrypted.
+    """
     encryption, tenant = call.node.opening, call.caller.tenant
     if not body.strip() or call.route.body is None or not encryption.may_have_marks(tenant, or_unheard=True):
         return None
@@ -51,7 +57,7 @@ def decode_if_classifiable(call: Call, body: bytes) -> Any:
 async def classify_body_inputs(
     call: Call, classification: WorkflowClassification | None, given: Raw | UnsetType
 ) -> BodyClassification:
-    """The field `inputs`, as a start would mark it. Raises what that would."""
+    """Classify the `inputs` field as a start would, and raise the same errors."""
     inputs = None if classification is None or given is UNSET else encode_raw_inputs(bytes(given), "inputs")
     if classification is None or inputs is None:
         return BodyClassification()
@@ -65,7 +71,7 @@ async def classify_body_inputs(
 async def input_subject_digests(
     call: Call, classification: WorkflowClassification, inputs: bytes | None
 ) -> bytes:
-    """Their digests. Raises RequestInvalid."""
+    """Return the digests of the data subjects in these inputs. Raises `RequestInvalid`."""
     tenant_key = await call.node.opening.class_key(call.caller.tenant)
     try:
         return encrypt_classified_inputs(tenant_key, classification, bytes(ROW_BYTES), inputs)[1].subjects
@@ -76,8 +82,11 @@ async def input_subject_digests(
 def execution_field_classifier(
     field: str, execution: Callable[[Call], Awaitable[str]] = execution_id_of
 ) -> BodyClassifier:
-    """For a field whose value enters an execution: by a signal (`payload`), as a word about a question (`text`), or in
-    the place of a result. A fork has `inputs` beside it."""
+    """Return a classifier for a body field whose value enters an execution.
+
+    The field is a signal's `payload`, the `text` of an approval message, or a replacement result. A fork's `inputs` are
+    classified too.
+    """
 
     async def classify(call: Call, body: bytes) -> BodyClassification:
         if (fields := decode_if_classifiable(call, body)) is None:

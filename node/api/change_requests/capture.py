@@ -1,4 +1,4 @@
-"""Calls that others have to agree to before they are carried out: what the server needs of whoever keeps them."""
+"""Captures API calls that need approval, and defines how the server and the change request feature interact."""
 
 from __future__ import annotations
 
@@ -18,13 +18,16 @@ if TYPE_CHECKING:
     from node.errors import AgreementNeeded
 
 CAPTURED_BYTES_MAX: Final = 1024 * 1024
-"""Of a body that waits for others to agree: every voter has it in memory."""
+"""The largest body of a change request. Every voter holds it in memory."""
 _CAPTURED_HEADERS: Final = re.compile("idempotency-key$|ce-", re.IGNORECASE)
-"""Headers that are kept with it: CloudEvents may have all but their data there."""
+"""The headers that are stored with a call. A CloudEvent may have everything except its data in headers."""
 
 
 class CapturedCall(NamedTuple):
-    """A call as it came. `target`: path and query; `headers`: those that belong to the call, not to who sends it."""
+    """An API call as it was received.
+
+    `target` is the path and query. `headers` holds only those that describe the call, not the caller.
+    """
 
     operation: str
     method: str
@@ -35,7 +38,7 @@ class CapturedCall(NamedTuple):
 
 
 async def capture_call(call: Call) -> CapturedCall:
-    """Raises TooLarge, ApiError, and what reading a body does."""
+    """Capture a call for later execution. Raises `TooLarge`, `ApiError`, and the errors of reading a body."""
     request = call.request
     body = request.taken if request.taken is not None else await call.server.read_body(request)
     if len(body) > CAPTURED_BYTES_MAX:
@@ -58,40 +61,41 @@ async def capture_call(call: Call) -> CapturedCall:
 
 
 class CallReplayer(Protocol):
-    """The server."""
+    """Executes captured calls. The API server implements this."""
 
     @property
     def node(self) -> ApiDependencies:
-        """That it serves."""
+        """The dependencies of the server."""
         ...
 
     async def repeat(self, captured: CapturedCall, caller: Caller) -> AnyReply:
-        """Carry out a call that was kept, for whoever sent it. Raises AgreementNeeded, and for nothing else that it
-        meets."""
+        """Execute a captured call as its requester. Only `AgreementNeeded` is raised, and other errors are replies."""
         ...
 
     async def before(self, captured: CapturedCall, caller: Caller) -> Any:
-        """What stands where it would write, as `Route.before` has it; None: nothing does, or nobody can tell."""
+        """Return the current state of the call's target (see `Route.before`), or None if absent or unknown."""
         ...
 
 
 @runtime_checkable
 class ChangeRequestHandler(Protocol):
-    """Keeps them."""
+    """Stores calls as change requests until they are approved."""
 
     def open(self, api: CallReplayer) -> None:
-        """The server listens."""
+        """Connect the handler to the server, once that is listening."""
         ...
 
     async def hold(self, call: Call, error: AgreementNeeded) -> AnyReply:
-        """202 with where it waits; or its own answer, if it is sent again and all have agreed. Raises what refuses
-        it."""
+        """Create a change request, and return a 202 reply with its location.
+
+        If the call is resent after approval, return its own reply instead. Raises the error that rejects the call.
+        """
         ...
 
     def is_news(self, login: AuthenticatedIdentity) -> bool:
-        """Of a login by the issuer: should `pass_on` be run? Who has asked or agreed may have lost the right."""
+        """Return whether an SSO login must go to `pass_on`. A requester or approver may have lost a permission."""
         ...
 
     async def pass_on(self, login: AuthenticatedIdentity) -> None:
-        """To the leader. Raises nothing."""
+        """Report an SSO login to the leader. This never raises."""
         ...

@@ -1,4 +1,4 @@
-"""A call that was kept, carried out as if it came again: with its own body, for whoever sent it."""
+"""Presents a captured call to a handler as if it had just arrived."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.api.change_requests.capture import CapturedCall
 
 
 class ReplayedRequest:
-    """What handlers and the server read of a request."""
+    """The parts of `ApiRequest` that handlers and the server use, built from a captured call."""
 
     version: Final = HttpVersion11
     scheme: Final = "http"
@@ -32,7 +32,7 @@ class ReplayedRequest:
         self.taken: bytes | None = None
 
     def invite_body(self) -> None:
-        """It is here."""
+        """Do nothing, because the body is already in memory."""
 
     def get(self, key: Any, default: Any = None) -> Any:
         """See ApiRequest."""
@@ -40,20 +40,20 @@ class ReplayedRequest:
 
 
 class _BufferedBody:
-    """A body that is there."""
+    """The stream reader interface for a body that is already in memory."""
 
     def __init__(self, body: bytes) -> None:
         self._body = body
 
     def is_eof(self) -> bool:
-        """All has come."""
+        """Return True, because the whole body is available."""
         return True
 
     def read_nowait(self, n: int = -1) -> bytes:
-        """Once."""
+        """Return the whole body on the first call, and nothing afterwards."""
         body, self._body = self._body, b""
         return body
 
     async def readany(self) -> bytes:
-        """For those who take it piece by piece."""
+        """Return the whole body as one chunk."""
         return self.read_nowait()

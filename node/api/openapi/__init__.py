@@ -1,6 +1,8 @@
-"""The OpenAPI 3.1 document at /v1/openapi.json: `document.py` makes it of the routes, and `schema.py` has the words in
-which they say what they take and answer.
+"""The OpenAPI 3.1 document at /v1/openapi.json.
 
-Request schemas come from the structs that decode the bodies, so they cannot differ from what is accepted; answers are
-described by hand. tests/unit/api/test_openapi.py validates real answers against it.
+Start with `document.py`, which builds it from the routes. `schema.py` has the helpers with which routes describe their
+parameters and responses.
+
+Request schemas are generated from the structs that decode the bodies, so they always match what is accepted. Response
+schemas are written separately, and tests/unit/api/test_openapi.py validates real responses against them.
 """

@@ -1,4 +1,4 @@
-"""The document itself."""
+"""Builds the OpenAPI document from the routes."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ _LEADING_TAGS: Final = (
     "node",
     "original",
 )
-"""Tags in the order in which a reader needs them; others follow by name."""
+"""The tags that come first, in reading order. The others follow alphabetically."""
 
 
 _CLASSIFIED_DATA_TAGS: Final = (
@@ -90,13 +90,13 @@ _CLASSIFIED_DATA_TAGS: Final = (
     "people",
     "schedules",
 )
-"""Tags under which answers may have marked values."""
+"""The tags whose responses may contain classified values."""
 
 
 def build_openapi_document(
     routes: Sequence[Route], schemas: Mapping[str, Json], tags: Mapping[str, str], *, version: str
 ) -> Json:
-    """Of these routes; `tags` are described by their names."""
+    """Build the document for these routes. `tags` maps each tag name to its description."""
     paths: Json = {}
     for route in routes:
         paths.setdefault(route.path, {})[route.method.lower()] = _operation(route)
@@ -205,8 +205,10 @@ def _problem_response(status: int | None) -> Json:
 
 
 def _with_bodies(schemas: dict[str, Json], routes: Sequence[Route]) -> dict[str, Json]:
-    """Bodies have those of the structs that decode them, so that they cannot differ from what is accepted; what
-    `schemas` says of a body is added."""
+    """Add the request body schemas, which are generated from the structs that decode the bodies.
+
+    They therefore always match what is accepted. An entry in `schemas` with the same name is merged in.
+    """
     kinds = dict.fromkeys(route.body for route in routes if route.body is not None)
     _, bodies = msgspec_json.schema_components(kinds, ref_template="#/components/schemas/{name}")
     for name, body in bodies.items():

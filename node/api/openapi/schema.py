@@ -1,4 +1,4 @@
-"""What routes say of themselves, in few words: JSON Schemas, parameters, statuses of problems."""
+"""Shorthands for the JSON Schemas, parameters and error statuses in route declarations."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ TAGS: Final[Json] = {"type": "object", "additionalProperties": TEXT}
 
 
 def ref(name: str) -> Json:
-    """The schema that the document has under this name."""
+    """Return a reference to a named schema of the document."""
     return {"$ref": f"#/components/schemas/{name}"}
 
 
 def object_of(properties: Mapping[str, Json], *, optional: Sequence[str] = ()) -> Json:
-    """An object that has all of these properties, but perhaps not the optional ones."""
+    """Return an object schema that requires all properties except the `optional` ones."""
     required = [name for name in properties if name not in optional]
     return {"type": "object", "properties": dict(properties), "required": required}
 
 
 def query(name: str, schema: Json, description: str) -> Json:
-    """An optional parameter of the query."""
+    """Describe an optional query parameter."""
     return {"name": name, "in": "query", "required": False, "schema": schema, "description": description}
 
 
@@ -39,8 +39,8 @@ LIMIT_QUERY: Final = query("limit", {"type": "integer", "minimum": 1, "maximum":
 CURSOR_QUERY: Final = query("cursor", TEXT, "From the page before.")
 
 CREATE_PROBLEMS: Final = (400, 408, 409, 413, 415, 422, 429, 503, 507)
-"""Problems of what takes something new."""
+"""The error statuses of a route that creates a resource."""
 UPDATE_PROBLEMS: Final = (400, 404, 408, 409, 413, 415, 429, 503, 507)
-"""Problems of what changes something that is there."""
+"""The error statuses of a route that changes an existing resource."""
 VALIDATED_UPDATE_PROBLEMS: Final = (400, 404, 408, 409, 413, 415, 422, 429, 503, 507)
-"""The same, where what is sent may be refused for what it says."""
+"""The error statuses of an update whose content can also fail validation (422)."""

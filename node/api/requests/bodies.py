@@ -1,7 +1,7 @@
-"""Reading request bodies: JSON into frozen structs, and errors that name the place.
+"""Decodes JSON request bodies into frozen structs, with errors that locate the problem.
 
-Unknown fields are refused with a suggestion, wrong types with their path. The workflow itself stays raw bytes:
-the engine caches it by its hash, so the API never decodes it on the way in.
+An unknown field is rejected with a suggestion, and a wrong type with its path. A workflow definition stays raw bytes.
+The engine caches it by hash, so the API never decodes it on the way in.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from node.language.codec import CodecError, encode
 from node.language.values import from_json
 
 ShortText = Annotated[str, Meta(min_length=1, max_length=200)]
-# The last group, because `$` is true before a line break at the end too; ids go into headers and paths.
+# The lookahead is needed because `$` also matches before a trailing newline, and ids go into headers and paths.
 WorkflowId = Annotated[str, Meta(min_length=1, max_length=200, pattern=r"^[A-Za-z0-9._~:-]+$(?!\n)")]
 ClaimedBy = Annotated[str, Meta(max_length=200)]
 LoopPath = Annotated[list[Annotated[int, Meta(ge=0, le=2**53)]], Meta(max_length=100)]
@@ -47,9 +47,11 @@ InputsObject = Annotated[
 
 
 class OperationBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions/{id}/pause`, `/resume`, `/terminate`. `reason` is kept in the history, beside the login of
-    who asks; `by` too, as `claimed_by`. Under one `key` (or header Idempotency-Key) the operation is carried out once,
-    however often it is sent."""
+    """The body of `POST /v1/executions/{id}/pause`, `/resume` and `/terminate`.
+
+    The history records `reason` with the caller's login, and records `by` as `claimed_by`. Requests with the same `key`
+    (or `Idempotency-Key` header) perform the operation only once.
+    """
 
     reason: ReasonText = ""
     by: ClaimedBy = ""
@@ -60,22 +62,21 @@ Body = TypeVar("Body", bound=Struct)
 
 
 class BodyReader(Generic[Body]):
-    """Decodes bodies of one struct type; keeps the decoder."""
+    """Decodes request bodies of one struct type with a reusable decoder."""
 
     def __init__(self, kind: type[Body]) -> None:
         self.kind = kind
         self.decode_fast = msgspec_json.Decoder(kind).decode
 
     def decode(self, body: bytes) -> Body:
-        """The body as a struct. Raises ApiError 400 that names the place."""
+        """Decode a body, or raise an `ApiError` (400) that locates the problem."""
         try:
             return self.decode_fast(body)
         except msgspec.ValidationError as error:
             raise _validation_problem(error, body, self.kind) from None
         except msgspec.DecodeError as error:
-            repaired = without_lone_surrogates(
-                body.removeprefix(codecs.BOM_UTF8)
-            )  # as PowerShell writes files
+            # PowerShell writes files with a BOM
+            repaired = without_lone_surrogates(body.removeprefix(codecs.BOM_UTF8))
             if repaired != body:
                 return self.decode(repaired)
             raise ApiError("not_json", _describe_decode_error(error, body)) from None
@@ -96,15 +97,15 @@ _SURROGATES = re.compile(
 
 
 def without_lone_surrogates(body: bytes) -> bytes:
-    """Half of a surrogate pair becomes U+FFFD, as in the original's decoder; msgspec would refuse the whole text."""
+    """Replace lone surrogates with U+FFFD, as the original server does. msgspec would reject the whole body."""
     return _SURROGATES.sub(lambda found: found[0] if len(found[0]) != 6 else rb"\ufffd", body)
 
 
 async def check_depth(body: bytes, depth_max: int) -> None:
-    """Refuse JSON nested more than `depth_max` levels; small bodies cost two counts.
+    """Reject JSON that is nested more than `depth_max` levels. Small bodies cost only two byte counts.
 
-    Without its strings, a text of JSON is brackets and scalars. Works in pieces and lets others run between them:
-    a body of nothing but brackets takes most of a second.
+    The check removes the strings and scans the remaining brackets. It yields to the event loop between chunks, because
+    a body of nothing but brackets takes almost a second.
     """
     if body.count(b"[") + body.count(b"{") <= depth_max:
         return
@@ -128,7 +129,7 @@ _CHUNK_BYTES: Final = 65_536
 
 
 def read_json_object(raw: bytes, location: str) -> dict[str, Any]:
-    """Raw JSON that must be an object."""
+    """Decode raw JSON, or raise `ApiError` if it is not an object."""
     try:
         data = msgspec_json.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -144,7 +145,7 @@ def read_json_object(raw: bytes, location: str) -> dict[str, Any]:
 
 
 def encode_raw_json(raw: bytes, location: str) -> bytes:
-    """Any JSON value in the codec of the language. Raises ApiError."""
+    """Convert raw JSON to the value encoding of the workflow language. Raises `ApiError`."""
     try:
         data = msgspec_json.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -153,7 +154,7 @@ def encode_raw_json(raw: bytes, location: str) -> bytes:
 
 
 def encode_json_value(data: Any, location: str) -> bytes:
-    """The same of decoded JSON."""
+    """Convert decoded JSON to the value encoding of the workflow language. Raises `ApiError`."""
     try:
         return encode(from_json(data))
     except (CodecError, OverflowError, RecursionError) as error:
@@ -161,14 +162,14 @@ def encode_json_value(data: Any, location: str) -> bytes:
 
 
 def encode_raw_inputs(raw: bytes, location: str) -> bytes | None:
-    """The inputs of an execution; None for none."""
+    """Encode the raw JSON inputs of an execution, or return None if there are none."""
     if raw in (b"null", b"{}"):
         return None
     return encode_json_value(read_json_object(raw, location), location)
 
 
 def json_kind(raw: bytes) -> str:
-    """What a JSON text is, in a person's words, from its first byte."""
+    """Name the type of a JSON text for an error message, based on its first byte."""
     first = raw.lstrip()[:1]
     return {
         b"{": "an object",
@@ -180,7 +181,7 @@ def json_kind(raw: bytes) -> str:
     }.get(first, "a number" if first else "nothing")
 
 
-# --- texts of what is wrong --------------------------------------------------------------------------------
+# --- error messages -----------------------------------------------------------------------------------------
 
 _UNKNOWN = re.compile(r"Object contains unknown field `(.*)`", re.DOTALL)
 _MISSING = re.compile(r"Object missing required field `(.*)`", re.DOTALL)
@@ -208,7 +209,7 @@ def _validation_problem(error: msgspec.ValidationError, body: bytes, kind: type[
 
 
 def _field_path(where: str) -> str:
-    """msgspec's `$.executions[3].priority` as `executions[3].priority`."""
+    """Convert a msgspec path such as `$.executions[3].priority` to `executions[3].priority`."""
     return where.rstrip("`").removeprefix("key ").removeprefix("$").removeprefix(".")
 
 
@@ -223,7 +224,7 @@ def _unknown_field(name: str, location: str, kind: type[Struct]) -> ApiError:
 
 
 def _struct_at(location: str, kind: type[Struct]) -> type[Struct]:
-    """`executions[3]` is an item of the list `executions`."""
+    """Return the struct type at a path. For `executions[3]`, that is the item type of `executions`."""
     for field in structs.fields(kind):
         if location.startswith(f"{field.name}["):
             match inspect.type_info(field.type):

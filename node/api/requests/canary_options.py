@@ -1,4 +1,4 @@
-"""How a release goes, as a body says it."""
+"""Validates the canary release options in a request body."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def parse_canary_options(
     *,
     s_max: float = release_s_max,
 ) -> ReleaseTerms:
-    """`steps`: in percent; 100 follows the last. Raises ApiError."""
+    """Validate and convert canary options, or raise `ApiError`. `steps` are percentages, and 100 is implied."""
     shares = [round(step * 100) for step in steps]
     if any(one >= other for one, other in pairwise(shares)):
         raise invalid_value("steps", "each share is higher than the one before, as in 5, 25, 100")

@@ -1,4 +1,4 @@
-"""The key under which a client repeats a request: in the header Idempotency-Key, or in the body."""
+"""Reads the idempotency key of a request from the `Idempotency-Key` header or the body."""
 
 from __future__ import annotations
 
@@ -18,13 +18,15 @@ _HEADER_KEY: Final = re.compile(r"(?!\"\"$)[!-~]+", re.ASCII)
 
 
 def idempotency_key_of(call: Call, in_body: str | None) -> str | None:
-    """Without quotes. Raises ApiError where header and body differ."""
+    """Return the key without quotes. Raises `ApiError` if the header and the body disagree."""
     key = key_as_sent(call, in_body)
     return None if key is None else plain_key(key)
 
 
 def key_as_sent(call: Call, in_body: str | None) -> str | None:
-    """For starts, whose keys the leader reads (node/coordinator/leader/starts.py)."""
+    """Return the key with any quotes, for starts. The leader parses it in
+    node/coordinator/leader/admission/starts.py.
+    """
     in_header = call.request.headers.get("Idempotency-Key")
     if in_header is None:
         return in_body
@@ -40,7 +42,7 @@ def key_as_sent(call: Call, in_body: str | None) -> str | None:
 
 
 def call_fingerprint(call: Call, fields: msgspec.Struct) -> str:
-    """The same for the same call under the same Idempotency-Key; "" without one."""
+    """Return a hash of the call and its `Idempotency-Key`, or an empty string if it has no key."""
     key = call.request.headers.get("Idempotency-Key")
     if not key:
         return ""

@@ -1,4 +1,4 @@
-"""What a request says about marked values: why it wants to see them, or that masks will do."""
+"""The headers with which a request gives a reason for reading classified data, or asks for masks."""
 
 from __future__ import annotations
 
@@ -30,10 +30,14 @@ PRIVACY_HEADERS: Final[tuple[Json, ...]] = (
         "description": "Masks in the place of all marked values; nothing is recorded.",
     },
 )
-"""For the OpenAPI document."""
+"""The OpenAPI descriptions of both headers."""
 
 
 def apply_privacy_headers(caller: Caller, headers: Mapping[str, str]) -> Caller:
-    """Nothing is refused: a long reason is cut, and masks are the safe answer to any value."""
+    """Return the caller with the reason and the masking preference of a request.
+
+    This never fails. A long reason is truncated, and any value of the masks header turns masking on, which is the safe
+    choice.
+    """
     reason = clean(" ".join(unquote(headers.get(REASON_HEADER, "")).split()))
     return replace(caller, reason=reason, wants_masks=MASKS_HEADER in headers)

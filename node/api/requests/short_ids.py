@@ -1,7 +1,7 @@
-"""`/v1/executions/{id}…` takes a part of an id as well: the console shows ends of ids, and people copy those.
+"""Resolves partial execution ids in `/v1/executions/{id}…`, because users copy them from the console.
 
-The search is that of `GET /v1/executions?text=`: within the caller's tenant, newest first, and bounded. Whole ids cost
-nothing here.
+The search is that of `GET /v1/executions?text=`. It is bounded, covers the caller's tenant, and starts with the newest
+execution. Full ids need no search.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from node.api.server import Call
 
 part_chars_min: Final = 6
-# So many random digits at the end name one execution among billions: the first one that has them is meant.
+# A suffix with this many random digits is unique among billions of executions, so the first match is used.
 unique_suffix_chars: Final = 10
-# Each looks through 20,000 ended executions; a shorter part may have others further down.
+# Each page scans 20,000 finished executions. A shorter part may have more matches on later pages.
 pages_max: Final = 10
 listed_matches_max: Final = 5
 
@@ -33,7 +33,7 @@ _PART: Final = re.compile(rf"[0-9a-f]{{{part_chars_min},25}}")
 
 
 async def execution_id_of(call: Call) -> str:
-    """The id in the path, of which a part will do. Raises NotFound."""
+    """Return the full execution id for the full or partial id in the path. Raises `NotFound`."""
     given = call.parameters["id"]
     if not 0 < len(given) <= 100 or not given.isascii():
         raise NotFound(f"no execution has the id {given[:100]!r}")
@@ -42,8 +42,10 @@ async def execution_id_of(call: Call) -> str:
 
 
 async def resolve_execution_id(call_leader: LeaderCaller, given: str, *, stale: bool = False) -> str:
-    """The id that is meant by a part; what can be none is returned as it is. Raises NotFound when none begins or ends
-    so, and when several do."""
+    """Expand a prefix or suffix to a full execution id. Any other string is returned unchanged.
+
+    Raises `NotFound` unless exactly one execution matches.
+    """
     if _PART.fullmatch(given) is None:
         return given
     try:
@@ -51,9 +53,8 @@ async def resolve_execution_id(call_leader: LeaderCaller, given: str, *, stale: 
     except NotFound as missing:
         if stale or not allows_local_reads():
             raise
-        before = current_regional_request.set(
-            RegionalRequest()
-        )  # it may have been started in another region a moment ago
+        # ask the leader, because another region may just have started it
+        before = current_regional_request.set(RegionalRequest())
         try:
             return await _find(call_leader, given, stale=False)
         except Unavailable as error:

@@ -1,4 +1,4 @@
-"""A big body of a request, into a file."""
+"""Streams a large request body to a file."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from node.values.references import CHUNK_BYTES
 
 
 async def receive_to_file(call: Call, path: Path, bytes_max: int, too_large: Exception) -> int:
-    """Its size. Raises ApiError, and `too_large`."""
+    """Write the request body to `path`, and return its size. Raises `ApiError` or `too_large`."""
     request = call.request
     if (request.content_length or 0) > bytes_max:
         raise too_large

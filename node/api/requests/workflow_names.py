@@ -1,4 +1,4 @@
-"""`order@8` and `order@staging` at the edge: taken apart before anything is judged, which is by the id alone."""
+"""Splits references such as `order@8` and `order@staging` before authorization, which uses only the id."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ VERSION_QUERY: Final = query(
 
 
 def workflow_id_of(call: Call) -> str:
-    """The `id` of the path. Raises NotFound."""
+    """Return the workflow id in the path. Raises `NotFound` if it is invalid or includes a version."""
     id = call.parameters["id"]
     if "@" in id:
         raise NotFound(
@@ -47,7 +47,10 @@ def workflow_id_of(call: Call) -> str:
 
 
 def workflow_reference_of(call: Call) -> tuple[str, VersionPin]:
-    """By the `id` of the path and VERSION_QUERY. Raises ApiError, NotFound, Conflict."""
+    """Return the workflow id and pin from the path and `VERSION_QUERY`.
+
+    Raises `ApiError`, `NotFound` or `Conflict`.
+    """
     name, version = call.parameters["id"], call.query().get("version")
     try:
         pin = None if version is None else parse_pin(version)
@@ -63,5 +66,5 @@ def workflow_reference_of(call: Call) -> tuple[str, VersionPin]:
 
 
 def check_labels_supported(call: Call) -> None:
-    """An earlier leader would not know what it is asked. Raises Conflict."""
+    """Raise `Conflict` if the cluster's feature level is too low for labels."""
     call.check_level(LABELS_LEVEL, "labels and releases")

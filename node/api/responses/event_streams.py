@@ -1,4 +1,4 @@
-"""Server-sent events: as many streams as the node can bear, and how each begins and ends."""
+"""Server-sent event streams, and the limit on how many can be open."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from node.errors import Overloaded, ThaiyyalError
 
 
 def event_stream(call: Call, events: AsyncGenerator[bytes, None]) -> StreamReply:
-    """An error in it is told as its last event. Raises Overloaded."""
+    """Build an event stream reply, or raise `Overloaded`. A later error becomes the stream's last event."""
     check_stream_capacity(call)
     return StreamReply(_counted(call, events), content_type="text/event-stream")
 
 
 def check_stream_capacity(call: Call) -> None:
-    """For one more stream. Raises Overloaded."""
+    """Raise `Overloaded` if the node cannot open another stream."""
     streams_max = call.node.settings.streams_max
     if call.server.counters.streams >= streams_max:
         raise Overloaded(

@@ -1,4 +1,4 @@
-"""What a client asks for in its headers: lists with qualities (RFC 9110, 12.4), and tags of what it has (8.8.3)."""
+"""Parses the headers for content negotiation (RFC 9110, 12.4) and entity tags (8.8.3)."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ _TAG: Final = re.compile(r'(?:W/)?("[^"]*")')
 
 
 def parse_accept_header(header: str) -> list[tuple[str, str]]:
-    """(name in lower case, the whole entry without its quality) of `Accept` and its like, the most wanted first.
+    """Return the entries of an `Accept`-style header, most preferred first, omitting those with q=0.
 
-    What is not wanted (q=0) is left out.
+    Each is a pair of the lowercase name and the full entry without its quality.
     """
     found = []
     for entry in header.split(","):
@@ -26,5 +26,5 @@ def parse_accept_header(header: str) -> list[tuple[str, str]]:
 
 
 def etag_matches(if_none_match: str, etag: str) -> bool:
-    """Does the client have this already? Weak tags count: proxies that compress make them of ours."""
+    """Return whether `If-None-Match` matches. Weak tags count, because compressing proxies weaken ours."""
     return if_none_match.strip() == "*" or etag in _TAG.findall(if_none_match)

@@ -1,10 +1,10 @@
-"""Errors as application/problem+json (RFC 9457).
+"""Renders errors as application/problem+json (RFC 9457).
 
     {"type": "urn:thaiyyal-node:problem:not_found", "title": "Not found", "status": 404, "code": "not_found",
-     "detail": what happened and why, "what_to_do": …, "problems": [{"path", "message", "code"}], "request_id": …}
+     "detail": …, "what_to_do": …, "problems": [{"path", "message", "code"}], "request_id": …}
 
-`code` is stable, clients match on it; the texts may change. CATALOGUE is the list of all codes and is part of
-the OpenAPI document.
+`detail` says what happened and why. Clients match on the stable `code`, because the texts may change. `CATALOGUE` lists
+all codes, and is part of the OpenAPI document.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ PROBLEM_TYPE: Final = "application/problem+json"
 
 
 class ProblemKind(NamedTuple):
-    """One stable code: the status it goes with, its title, and the advice when the error has none of its own."""
+    """The HTTP status, title and default advice of one error code."""
 
     status: int
     title: str
@@ -144,9 +144,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     "request_timeout": ProblemKind(
         408, "The request came too slowly", "Send the body faster, or in a smaller request."
     ),
-    "conflict": ProblemKind(
-        409, "Does not fit the present state", ""
-    ),  # the detail says what stands in the way
+    "conflict": ProblemKind(409, "Does not fit the present state", ""),  # the detail describes the conflict
     "callers_break": ProblemKind(
         409,
         "Those who start this workflow would break",
@@ -282,7 +280,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
 
 
 class ApiError(ThaiyyalError):
-    """An error that only the edge knows: no route, wrong method, unsupported media type …"""
+    """An error of the HTTP layer, such as an unknown route, a wrong method or an unsupported media type."""
 
     definite = True
 
@@ -303,18 +301,18 @@ class ApiError(ThaiyyalError):
 
 
 def invalid_value(path: str, message: str) -> ApiError:
-    """What stands there in the body, or in the path of the address, is not allowed."""
+    """Build the error for an invalid value in the body or the URL path."""
     return ApiError("invalid_value", f"{path}: {message}", problems=[Problem(path=path, message=message)])
 
 
 def invalid_query(name: str, message: str) -> ApiError:
-    """A parameter of the query is wrong."""
+    """Build the error for an invalid query parameter."""
     problem = Problem(path=f"?{name[:100]}", message=message, code="invalid_query")
     return ApiError("invalid_query", f"query parameter {name[:100]}: {message}", problems=[problem])
 
 
 class ProblemReply(NamedTuple):
-    """A finished error answer: status, body, headers beside the usual ones."""
+    """The status, body and extra headers of an error response."""
 
     status: int
     body: bytes
@@ -322,21 +320,22 @@ class ProblemReply(NamedTuple):
 
 
 def problem_reply(error: ThaiyyalError, request_id: str) -> ProblemReply:
-    """The answer to a request that failed with `error`."""
+    """Build the response for a request that failed with `error`."""
     document, headers = _document(error)
     document["request_id"] = request_id
     return ProblemReply(document["status"], msgspec_json.encode(document) + b"\n", headers)
 
 
 def problem_object(error: ThaiyyalError) -> dict[str, Any]:
-    """The same facts as an entry of a batch's answer."""
+    """Return the problem document for an error, such as for one entry of a batch response."""
     return _document(error)[0]
 
 
 def _document(error: ThaiyyalError) -> tuple[dict[str, Any], Mapping[str, str]]:
     code, status, problems, headers = _facts(error)
     kind = CATALOGUE.get(code) or CATALOGUE["request_invalid" if status < 500 else "internal"]
-    if code == "not_found" and "`thaiyyal-node " in error.message:  # it names the list of its own kind
+    # the message already names the right list command
+    if code == "not_found" and "`thaiyyal-node " in error.message:
         kind = kind._replace(what_to_do=f"{_CHECK_NAME}.")
     if isinstance(error, Overloaded) and error.limit == "budget":
         kind = kind._replace(what_to_do="Have the budget raised, or come back in its next day or month.")
@@ -368,7 +367,7 @@ def _document(error: ThaiyyalError) -> tuple[dict[str, Any], Mapping[str, str]]:
 
 
 def _utf8_safe(text: str) -> str:
-    """Without what UTF-8 cannot write: headers may hold any bytes, and errors quote them."""
+    """Replace characters that UTF-8 cannot encode. Errors quote headers, which may contain any bytes."""
     return text if text.isascii() else text.encode("utf-8", "replace").decode()
 
 

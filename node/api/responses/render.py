@@ -1,7 +1,7 @@
-"""Views of the engine as JSON bytes.
+"""Renders the views of the engine as JSON.
 
-Results arrive as encoded values (workflow.codec). Small ones repeat (statuses, flags, counters), so their JSON is
-kept in a bounded cache; the rest of an object is spliced from finished pieces instead of being built as a dict.
+Results arrive as encoded values (`node.language.codec`). Short ones such as statuses, flags and counters repeat, so
+their JSON is cached. For speed, an execution is spliced from finished pieces instead of being built as a dict.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ from node.language.packages.pins import pins_in, versions_of
 from node.language.values import to_int_if_exact, to_json
 from node.values.json_references import with_json_references
 
-# Values of up to this size are worth keeping; bigger ones rarely repeat.
+# Only values up to this size are cached, because larger ones rarely repeat.
 _cached_value_bytes_max: Final = 64
-# Some megabytes at most; emptied when full, which costs less than bookkeeping of ages.
+# Limits the cache to a few megabytes. A full cache is cleared, which is cheaper than tracking ages.
 _cached_values_max: Final = 8192
 
 _encode = msgspec_json.encode
@@ -46,7 +46,10 @@ _second: tuple[int, str] = (-1, "")
 
 
 def value_json(encoded: bytes) -> bytes:
-    """An encoded value as JSON: integral floats in digits alone, non-finite ones as {"$float": "NaN"}."""
+    """Convert an encoded value to JSON. Whole floats become integers, and NaN becomes `{"$float": "NaN"}`.
+
+    Infinities use the same `$float` form.
+    """
     small = len(encoded) <= _cached_value_bytes_max
     if small:
         known = _small_value_cache.get(encoded)
@@ -61,10 +64,10 @@ def value_json(encoded: bytes) -> bytes:
 
 
 def to_json_data(value: Any) -> Any:
-    """A value as data for a JSON encoder, objects with sorted keys as the original writes them."""
+    """Convert a value to data for a JSON encoder. Object keys are sorted, as in the original server."""
     kind = type(value)
     if kind is float:
-        if -1e15 < value < 1e15 and value == int(value):  # the usual ones, without a call
+        if -1e15 < value < 1e15 and value == int(value):  # fast path
             return int(value)
         return to_int_if_exact(value) if value - value == 0.0 else to_json(value)
     if kind is str or value is None or kind is bool or kind is int:
@@ -78,7 +81,7 @@ def to_json_data(value: Any) -> Any:
 
 
 def time_text(timestamp: float) -> str:
-    """Unix seconds as RFC 3339 in UTC with milliseconds."""
+    """Format Unix seconds as RFC 3339 in UTC, with milliseconds."""
     global _second
     milliseconds = math.floor(timestamp * 1000 + 0.5)
     second, rest = divmod(milliseconds, 1000)
@@ -88,12 +91,12 @@ def time_text(timestamp: float) -> str:
 
 
 def time_or_null(timestamp: float | None) -> str | None:
-    """The same where there may be none."""
+    """Format an optional time like `time_text`."""
     return None if timestamp is None else time_text(timestamp)
 
 
 def range_object(times: tuple[float, float] | None) -> dict[str, str] | None:
-    """When something is expected."""
+    """Render the earliest and latest time of an estimate, if there is one."""
     return None if times is None else {"earliest": time_text(times[0]), "latest": time_text(times[1])}
 
 
@@ -106,12 +109,12 @@ def _duration_or_null(execution: ExecutionView | ExecutionSummary) -> float | No
 
 
 def error_json(error: StepError | None) -> bytes:
-    """`{"code", "message", "node"}` or null; with the error's type, and the item of a loop, where known."""
+    """Render an error as JSON, or `null` if there is none."""
     return b"null" if error is None else _encode(error_object(error))
 
 
 def error_object(error: StepError) -> dict[str, Any]:
-    """The same as a dict."""
+    """Render an error as `{"code", "message", "node"}`, with its type and loop item if they are known."""
     data: dict[str, Any] = {"code": error.code, "message": error.message, "node": error.node}
     if error.type:
         data["type"] = error.type
@@ -123,7 +126,7 @@ def error_object(error: StepError) -> dict[str, Any]:
 
 
 def execution_json(view: ExecutionView) -> bytes:
-    """The execution object of the API."""
+    """Render an execution as the API's execution object."""
     results = view.node_results
     parts = [
         b'{"id":"',
@@ -184,7 +187,7 @@ def execution_json(view: ExecutionView) -> bytes:
 
 
 def starter_object(starter: TriggerOrigin) -> dict[str, Any]:
-    """What has started an execution that nobody asked for, and the time that it covers."""
+    """Render the trigger that started an execution, and the time interval that the run covers."""
     kind = starter.table.removesuffix("s")
     return {
         "kind": kind,
@@ -195,13 +198,13 @@ def starter_object(starter: TriggerOrigin) -> dict[str, Any]:
 
 
 def execution_reply(view: ExecutionView, *, is_new: bool = False) -> Reply:
-    """200 when it has ended, else 202."""
+    """Build the reply for an execution, with status 200 if it has ended and 202 otherwise."""
     location = b"Location: /v1/executions/%b\r\n" % view.id.encode() if is_new else b""
     return Reply(execution_json(view), status=200 if view.status in TERMINAL else 202, headers=location)
 
 
 def step_object(step: StepView) -> dict[str, Any]:
-    """One step's state."""
+    """Render the state of one step."""
     return {
         "id": step.id,
         "type": step.type,
@@ -218,7 +221,7 @@ def step_object(step: StepView) -> dict[str, Any]:
 
 
 def write_object(write: WriteView) -> dict[str, Any]:
-    """A write that is in doubt, or that a retry would send."""
+    """Render a write that is in doubt, or that a retry would send."""
     return {
         "execution_id": write.execution_id,
         "step": write.step,
@@ -231,7 +234,7 @@ def write_object(write: WriteView) -> dict[str, Any]:
 
 
 def summary_object(item: ExecutionSummary) -> dict[str, Any]:
-    """A line of a list."""
+    """Render an entry in a list of executions."""
     return {
         "id": item.id,
         "workflow_id": item.workflow_id,
@@ -248,7 +251,7 @@ def summary_object(item: ExecutionSummary) -> dict[str, Any]:
 
 
 def event_object(event: ExecutionEvent) -> dict[str, Any]:
-    """One line of an execution's history."""
+    """Render an event of an execution's history."""
     data: dict[str, Any] = {"seq": event.seq, "time": time_text(event.time), "type": event.type}
     if event.step is not None:
         data["step"] = event.step
@@ -262,7 +265,7 @@ def event_object(event: ExecutionEvent) -> dict[str, Any]:
 
 
 def workflow_object(view: WorkflowView, *, payload: bool = False) -> dict[str, Any]:
-    """A registered workflow; with its payload as it was sent when `payload` is set."""
+    """Render a registered workflow. With `payload`, include its definition as it was sent."""
     data: dict[str, Any] = {
         "id": view.id,
         "version": view.version,
@@ -294,7 +297,7 @@ def workflow_object(view: WorkflowView, *, payload: bool = False) -> dict[str, A
 
 
 def compatibility_object(found: Compatibility) -> dict[str, Any]:
-    """What another version asks of those who start a workflow."""
+    """Render the input changes of a version, and the callers that they break."""
     callers = [
         {
             "caller": each.caller,
@@ -314,5 +317,5 @@ def compatibility_object(found: Compatibility) -> dict[str, Any]:
 
 
 def page_json(name: str, items: Sequence[Mapping[str, Any]], cursor: str | None) -> bytes:
-    """A page of a list."""
+    """Render a page of a list with its cursor."""
     return _encode({name: items, "cursor": cursor}) + b"\n"

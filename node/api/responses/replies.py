@@ -1,8 +1,8 @@
-"""Answers, written with one system call.
+"""Lightweight HTTP responses that are written with one system call.
 
-aiohttp's response classes build a header multidict and pass several layers; at thousands of starts per second
-that is a quarter of the request's cost (docs/benchmarks.md). A Reply is the finished bytes: it has the
-three names that aiohttp's connection handler uses of a response (`prepare`, `write_eof`, `keep_alive`).
+aiohttp's response classes build a header multidict and go through several layers. At thousands of starts per second,
+that is a quarter of the cost of a request (docs/benchmarks.md). A `Reply` holds finished bytes, and implements only
+what aiohttp's connection handler uses: `prepare`, `write_eof` and `keep_alive`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from msgspec import json as msgspec_json
 
 JSON_TYPE: Final = "application/json"
 
-# Of one reply, how much may sit in the kernel's and the loop's buffers before we wait for a slow reader.
+# The most bytes of one reply that may be buffered before the server waits for a slow reader.
 unsent_bytes_max: Final = 256 * 1024
 
 _PHRASES: Final = {status.value: status.phrase for status in HTTPStatus}
@@ -36,7 +36,7 @@ _date: tuple[int, bytes] = (-1, b"")
 
 
 def date_line() -> bytes:
-    """The header `Date`, which caches count from."""
+    """Return the `Date` header line, from which caches compute the age of a response."""
     global _date
     now = int(time.time())
     if _date[0] != now:
@@ -45,8 +45,11 @@ def date_line() -> bytes:
 
 
 class Reply:
-    """A whole answer. `headers` are finished lines (see `header_lines`), "" or each ending in CRLF. `cache` is the
-    Cache-Control of what is no JSON; JSON is never stored."""
+    """A complete response.
+
+    `headers` holds encoded lines that each end in CRLF (see `header_lines`). `cache` is the `Cache-Control` value for
+    content other than JSON, which is always `no-store`.
+    """
 
     __slots__ = ("body", "cache", "content_type", "headers", "keep_alive", "status")
 
@@ -68,7 +71,7 @@ class Reply:
         self.keep_alive = not close
 
     async def prepare(self, request: web.BaseRequest) -> None:
-        """Write head and body; waits only when the reader is slow."""
+        """Write the head and the body. This waits only if the reader is slow."""
         transport = request.transport
         if transport is None or transport.is_closing():
             raise ConnectionResetError("the client has gone")
@@ -114,12 +117,12 @@ class Reply:
 
 
 def as_json(data: Any) -> bytes:
-    """The body of an answer."""
+    """Encode data as a JSON response body."""
     return msgspec_json.encode(data) + b"\n"
 
 
 def header_lines(headers: Mapping[str, str]) -> bytes:
-    """Headers as bytes. Raises ValueError for one that would break out of its line."""
+    """Encode headers as lines. Raises `ValueError` if one contains a line break."""
     text = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
     if text.count("\n") != len(headers) or text.count("\r") != len(headers):
         raise ValueError("a header has a line break in it")
@@ -127,9 +130,9 @@ def header_lines(headers: Mapping[str, str]) -> bytes:
 
 
 class StreamReply:
-    """An answer of unknown length, in chunks, until `parts` ends or the client leaves.
+    """A chunked response that lasts until `parts` ends or the client disconnects.
 
-    `headers` are finished lines, as those of a Reply.
+    `headers` holds encoded lines, as in `Reply`.
     """
 
     __slots__ = ("_parts", "_stall_timeout_s", "content_type", "headers", "keep_alive", "status")
@@ -144,19 +147,22 @@ class StreamReply:
 
     @property
     def parts(self) -> AsyncIterator[bytes]:
-        """For who reads it in the place of a client."""
+        """The chunks of the body, for a consumer inside the node."""
         return self._parts
 
     def set_limits(
         self, condition: Callable[[], Awaitable[bool]], *, every_s: float, stall_timeout_s: float
     ) -> None:
-        """Break the stream off when the condition has ceased to hold, which is asked before a part, so often at most;
-        and when the reader takes nothing for `stall_timeout_s`: it would hold its buffers for ever."""
+        """Abort the stream if `condition` becomes false or the reader stalls.
+
+        The condition is checked before a chunk, at most once per `every_s`. A reader that accepts nothing for
+        `stall_timeout_s` is disconnected, because it would hold its buffers forever.
+        """
         self._parts = _while_true(self._parts, condition, every_s)
         self._stall_timeout_s = stall_timeout_s
 
     async def prepare(self, request: web.BaseRequest) -> None:
-        """Write everything; returns when the stream has ended. Raises ConnectionError when the client has gone."""
+        """Write the stream until it ends. Raises `ConnectionError` if the client disconnects."""
         transport = request.transport
         if transport is None or transport.is_closing():
             raise ConnectionResetError("the client has gone")
@@ -217,7 +223,7 @@ async def _while_true(
 
 
 class SocketReply:
-    """The connection becomes a websocket, which `converse` has until it returns."""
+    """Upgrades the connection to a websocket, which `converse` owns until it returns."""
 
     __slots__ = ("_converse", "_socket", "keep_alive", "status")
 
@@ -228,17 +234,17 @@ class SocketReply:
         self.keep_alive = False
 
     async def prepare(self, request: web.BaseRequest) -> None:
-        """Returns when the conversation has ended. Raises ConnectionError when the client has gone."""
+        """Run the websocket until `converse` returns. Raises `ConnectionError` if the client disconnects."""
         await self._socket.prepare(request)
         await self._converse()
 
     async def write_eof(self) -> None:
-        """Close it."""
+        """Close the websocket."""
         await self._socket.write_eof()
 
 
 class DisconnectedReply:
-    """To a client that has left before its request was read: nothing can be written."""
+    """A placeholder reply for a client that disconnected before its request was read."""
 
     __slots__ = ("keep_alive", "status")
 
@@ -247,7 +253,7 @@ class DisconnectedReply:
         self.keep_alive = False
 
     async def prepare(self, request: web.BaseRequest) -> None:
-        """Tell aiohttp's connection handler, which then closes without a word."""
+        """Raise the error that makes aiohttp close the connection silently."""
         raise ConnectionResetError("the client has gone")
 
     async def write_eof(self) -> None:

@@ -1,6 +1,6 @@
-"""What others post to us: events and web hooks. No sockets and no clock: `now` is an argument.
+"""Parses and verifies incoming webhooks and events. It uses no sockets or clock, and takes `now` as an argument.
 
-`events.py` reads CloudEvents, `deliveries.py` what any sender posts to a hook. Before that, `signatures.py` checks who
-the sender is, and `challenges.py` answers what a provider asks when somebody enters the hook's address there.
-All take the headers as `posted.py` gives them.
+Start with `deliveries.py`, which reads a webhook request. `cloud_events.py` reads CloudEvents. Before that,
+`signatures.py` authenticates the sender, and `challenges.py` responds to the URL verification of providers. `slack.py`
+builds the responses that Slack expects. `parsing.py` decodes headers, forms and bodies for all of them.
 """

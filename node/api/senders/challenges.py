@@ -1,15 +1,14 @@
-"""What providers ask an address before they send anything there, and when somebody tries a hook out.
+"""Responds to the requests with which providers verify or test a webhook URL.
 
-| who | asks | gets |
-| --- | --- | --- |
-| Slack | POST, `{"type": "url_verification", "challenge": …}` | the challenge |
-| Slack | POST, the form `ssl_check=1&token=…` | an empty 200 |
-| GitHub | POST, `X-GitHub-Event: ping` | 204 |
-| Meta, WebSub | GET, `?hub.mode=subscribe&hub.challenge=…&hub.verify_token=…` | the challenge |
-| Microsoft Graph | POST, `?validationToken=…` | the token |
-| CloudEvents (Azure) | OPTIONS, `WebHook-Request-Origin` | that all may send, as often as they like |
+    Provider             Request                                                       Response
+    Slack                POST {"type": "url_verification", "challenge": …}             the challenge
+    Slack                POST form ssl_check=1&token=…                                 an empty 200
+    GitHub               POST with X-GitHub-Event: ping                                204
+    Meta, WebSub         GET ?hub.mode=subscribe&hub.challenge=…&hub.verify_token=…    the challenge
+    Microsoft Graph      POST ?validationToken=…                                       the token
+    CloudEvents (Azure)  OPTIONS with WebHook-Request-Origin                           any origin and rate
 
-Answers are plain text that browsers take for nothing else, and what could be HTML is no challenge.
+Responses are plain text that browsers do not sniff. A value that could be HTML is never echoed.
 """
 
 from __future__ import annotations
@@ -40,10 +39,11 @@ def challenge_reply(
     body: bytes,
     now: float,
 ) -> Reply | None:
-    """The answer to a challenge, which starts nothing; None: the request is none.
+    """Return the reply to a challenge, which starts no execution, or None for any other request.
 
-    It comes before `check`, as most of these are not signed. Those that are, are checked here: whoever sets a hook up
-    is to learn of a wrong secret now. Raises SignatureInvalid and PostedTooMuch."""
+    Call this before `verify_signature`, because most challenges are unsigned. Signed ones are verified here, so that a
+    wrong secret is noticed during setup. Raises `SignatureInvalid` or `TooManyFormFields`.
+    """
     if method == "OPTIONS" and "webhook-request-origin" in headers:
         allowed = {"Allow": "POST", "WebHook-Allowed-Origin": "*", "WebHook-Allowed-Rate": "*"}
         return Reply(b"", content_type=_TEXT, headers=header_lines(allowed))

@@ -1,7 +1,7 @@
-"""CloudEvents 1.0 out of an HTTP request, in the three modes of its HTTP binding.
+"""Reads CloudEvents 1.0 from an HTTP request in binary, structured or batched mode.
 
-Attributes are texts, also those that JSON can write as a number or a boolean: an event is the same in each mode, and
-systems on its way may change the mode. An optional attribute that is empty counts as none.
+All attributes become strings, even JSON numbers and booleans. Intermediaries may change the mode, so an event must be
+the same in each. An empty optional attribute counts as absent.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from node.language.v2.steps.http_response_bodies import media_type
 from node.language.values import Bytes, Value
 
 attribute_chars_max: Final = 2048
-"""Of one attribute: `source` and `id` are kept to know an event again."""
+"""The longest attribute. `source` and `id` are stored for deduplication."""
 attributes_max: Final = 64
 
 _REQUIRED: Final = {
@@ -36,7 +36,7 @@ _CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f]")
 
 
 class EventInvalid(ValueError):
-    """`path` is the place in the request: a header, `ce-id`, or one in the body, `id` or `[3].id`."""
+    """Raised for an invalid event. `path` is a header (`ce-id`) or a location in the body (`id`, `[3].id`)."""
 
     def __init__(self, path: str, message: str) -> None:
         super().__init__(f"{path}: {message}" if path else message)
@@ -45,7 +45,7 @@ class EventInvalid(ValueError):
 
 
 class CloudEvent(Struct, frozen=True, kw_only=True):
-    """Two with the same `source` and `id` are one event that was sent twice."""
+    """A CloudEvent. Events with the same `source` and `id` are duplicates."""
 
     id: str
     source: str
@@ -55,10 +55,10 @@ class CloudEvent(Struct, frozen=True, kw_only=True):
     dataschema: str | None = None
     datacontenttype: str | None = None
     extensions: dict[str, str] = {}
-    data: Value = None  # the value of JSON, a text, or Bytes
+    data: Value = None  # parsed JSON, text, or `Bytes`
 
     def as_value(self) -> dict[str, Value]:
-        """What a workflow sees as `schedule.event`."""
+        """Return the value that a workflow sees as `schedule.event`."""
         return {
             "id": self.id,
             "source": self.source,
@@ -71,9 +71,10 @@ class CloudEvent(Struct, frozen=True, kw_only=True):
 
 
 def read_events(headers: Mapping[str, str], body: bytes, *, batch_max: int = 100) -> list[CloudEvent]:
-    """The events of a request: one, or those of a batch, which may be empty. `headers`: see `header_map`.
+    """Return the single event or the batch of a request. A batch may be empty.
 
-    Raises EventInvalid; then none of them is to count."""
+    `headers` comes from `header_map`. One invalid event raises `EventInvalid`, which rejects them all.
+    """
     content_type = headers.get("content-type", "")
     kind = media_type(content_type)
     if not kind.startswith("application/cloudevents") and any(name.startswith("ce-") for name in headers):
@@ -92,7 +93,7 @@ def read_events(headers: Mapping[str, str], body: bytes, *, batch_max: int = 100
 
 
 def _read_binary_mode(headers: Mapping[str, str], body: bytes, content_type: str) -> CloudEvent:
-    """Binary mode: attributes are headers, and the body is the data."""
+    """Read an event whose attributes are headers and whose data is the body."""
     attributes: dict[str, Value] = {}
     for name, value in headers.items():
         if name.startswith("ce-"):
@@ -106,7 +107,7 @@ def _read_binary_mode(headers: Mapping[str, str], body: bytes, content_type: str
 
 
 def _header_text(name: str, value: str) -> str:
-    """Without its quotes and percent codes."""
+    """Unquote and percent-decode a header value."""
     value = _QUOTED.sub(lambda found: _BACKSLASHED.sub(r"\1", found[1]), value)
     try:
         return unquote(value, errors="strict")
@@ -115,12 +116,12 @@ def _header_text(name: str, value: str) -> str:
 
 
 _QUOTED: Final = re.compile(r'"((?:[^"\\]|\\.)*)"?')
-"""To the end where nothing closes it: else each further quote would be tried up to there."""
+"""Matches a quoted string. An unclosed one extends to the end, which avoids quadratic scanning."""
 _BACKSLASHED: Final = re.compile(r"\\(.)")
 
 
 def _read_structured_mode(sent: Value, prefix: str) -> CloudEvent:
-    """Structured mode, or an event of a batch."""
+    """Read an event from a JSON object, which may be part of a batch."""
     if not isinstance(sent, dict):
         raise EventInvalid(prefix.rstrip("."), f"an event is an object, and this is {kind_name(sent)}")
     attributes = dict(sent)
@@ -140,8 +141,11 @@ def _read_structured_mode(sent: Value, prefix: str) -> CloudEvent:
 
 
 def _parse_data(content: bytes, content_type: str, location: str) -> Value:
-    """What is said to be JSON and does not begin as that is a text or a file without a type: the JavaScript SDK sends
-    those so."""
+    """Parse the data of an event by its content type.
+
+    Data that is labelled as JSON but does not start like JSON becomes text or an untyped file, because the JavaScript
+    SDK sends them that way.
+    """
     try:
         return parse_body(content, content_type or "application/json")
     except ValueError as error:
@@ -151,7 +155,7 @@ def _parse_data(content: bytes, content_type: str, location: str) -> Value:
 
 
 def _build_event(attributes: dict[str, Value], data: Value, prefix: str) -> CloudEvent:
-    """`place` stands before the names of attributes in errors."""
+    """Validate attributes and build the event. `prefix` precedes attribute names in errors."""
     if len(attributes) > attributes_max:
         raise EventInvalid("", f"an event may have up to {attributes_max} attributes (limit: attributes_max)")
     texts = {
@@ -171,7 +175,7 @@ def _build_event(attributes: dict[str, Value], data: Value, prefix: str) -> Clou
 
 
 def _attribute_text(name: str, value: Value, prefix: str) -> str:
-    """The text of an attribute; "" for one that is not set. Raises EventInvalid."""
+    """Return an attribute as a string, which is empty if it is unset. Raises `EventInvalid`."""
     path = f"{prefix}{name[:100]}"
     if not _NAME.fullmatch(name) or name == "data":
         raise EventInvalid(path, "is no attribute's name, which has small letters and digits, as orderid")

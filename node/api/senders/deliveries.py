@@ -1,12 +1,12 @@
-"""What a workflow gets of a request to a hook, whoever sends it.
+"""Converts a webhook request from any sender to the event that a workflow receives.
 
     {"method": "POST", "headers": {"user-agent": …}, "query": {"shop": "7"}, "body": …}
 
-Of the body: the value of JSON, also of an object or array that is sent as a text or without a type; the fields of a
-form, with its files; a text, as of XML; a file; null. What is declared as JSON and is none stays a text, since a sender
-can rarely be changed. A form that has nothing but `payload`, the JSON of GitHub and Slack, is that value.
+`body` is parsed JSON, the fields and files of a form, text (such as XML), a file, or null. A JSON object or array is
+also recognized if it is sent as text or without a type. Invalid JSON stays text, because senders can rarely be fixed. A
+form whose only field is a JSON `payload`, as from GitHub and Slack, becomes that value.
 
-Headers that carry credentials are left out: a workflow's inputs are kept and shown. Signatures are no credentials.
+Headers with credentials are removed, because workflow inputs are stored and displayed. Signatures are not credentials.
 """
 
 from __future__ import annotations
@@ -28,22 +28,25 @@ delivery_id_chars_max: Final = 200
 
 _FORM: Final = "application/x-www-form-urlencoded"
 _MAY_BE_JSON: Final = frozenset({"", "text/plain", "text/json", _FORM})
-"""What clients say of a body when nobody has told them, and Amazon SNS always."""
+"""The content types that clients use by default, even for JSON. Amazon SNS always does."""
 _CREDENTIALS: Final = re.compile("authorization|cookie|token|secret|password|api-?key")
 _DELIVERY_ID_HEADERS: Final = (
     ("idempotency-key",),
-    ("x-shopify-event-id", "x-shopify-topic"),  # an event may have several, and each of them is sent
+    ("x-shopify-event-id", "x-shopify-topic"),  # one event is delivered once for each of its topics
     ("x-shopify-webhook-id",),
     ("x-atlassian-webhook-identifier",),
     ("x-amz-sns-message-id",),
     ("i-twilio-idempotency-token",),
 )
-"""Headers that stay the same when a sender tries again. X-Request-Id is none: proxies make a new one for each attempt,
-and some clients have one for several requests, of which all but the first would be lost."""
+"""The headers that stay the same when a sender retries.
+
+`X-Request-Id` is not one of them. Proxies generate a new one for each attempt, and some clients reuse one for several
+requests, of which only the first would then be processed.
+"""
 
 
 class ParsedDelivery(Struct, frozen=True):
-    """`id` is the sender's, and the same for one that is sent again; None: it tells none."""
+    """A webhook delivery. `id` is the sender's id, which is stable across retries, or None."""
 
     id: str | None
     event: dict[str, Value]  # what a workflow sees as `schedule.event`
@@ -52,13 +55,15 @@ class ParsedDelivery(Struct, frozen=True):
 def read_delivery(
     scheme: SignatureScheme | None, method: str, headers: Mapping[str, str], query: str, body: bytes
 ) -> ParsedDelivery:
-    """`scheme`: what `signed` of the hook says; `headers`: see `header_map`; `query`: as it came, without `?`.
+    """Parse a webhook request, or raise `TooManyFormFields`.
 
-    Raises PostedTooMuch."""
+    `scheme` is the webhook's `signed` setting. `headers` comes from `header_map`, and `query` is the raw query string
+    without the `?`.
+    """
     secret_header = "" if scheme is None or isinstance(scheme, str) else scheme["header"].lower()
     content = _parse_content(body, headers.get("content-type", ""))
     parameters = parse_urlencoded(query.encode("utf-8", "replace"))
-    parameters.pop("access_token", None)  # of RFC 6750
+    parameters.pop("access_token", None)  # a credential (RFC 6750)
     event = {
         "method": method,
         "headers": {
@@ -76,7 +81,7 @@ def _parse_content(body: bytes, content_type: str) -> Value:
     kind = media_type(content_type)
     if kind == "multipart/form-data" and (parts := parse_multipart(body)) is not None:
         return _unwrap_payload(parts)
-    if kind == _FORM and b"=" in body and not begins_as_json(body):  # `curl -d` calls JSON a form
+    if kind == _FORM and b"=" in body and not begins_as_json(body):  # `curl -d` labels JSON as a form
         return _unwrap_payload(parse_urlencoded(body, content_type))
     value = parse_body_leniently(body, "text/plain" if kind == _FORM else content_type)
     return _parse_if_json(value) if kind in _MAY_BE_JSON else value
@@ -88,7 +93,7 @@ def _unwrap_payload(form: dict[str, Value]) -> Value:
 
 
 def _parse_if_json(value: Value) -> Value:
-    """The object or array that a text writes; any other value as it is."""
+    """Parse a string that holds a JSON object or array. Return any other value unchanged."""
     if type(value) is not str or value[:100].lstrip()[:1] not in ("{", "["):
         return value
     try:
@@ -98,7 +103,10 @@ def _parse_if_json(value: Value) -> Value:
 
 
 def _delivery_id(scheme: SignatureScheme | None, headers: Mapping[str, str], content: Value) -> str | None:
-    """Of a signed request only what its sender sets: who repeats one could add any other header."""
+    """Return the id by which a delivery is deduplicated, if it has one.
+
+    A named scheme uses only its provider's id, because someone who replays a request could add other headers.
+    """
     body = content if isinstance(content, dict) else {}
     ids_by_scheme = {
         "github": headers.get("x-github-delivery"),
@@ -106,7 +114,8 @@ def _delivery_id(scheme: SignatureScheme | None, headers: Mapping[str, str], con
         "stripe": body.get("id") if "stripe-signature" in headers else None,
         "slack": body.get("event_id") if "x-slack-signature" in headers else None,
     }
-    if ids_by_scheme["slack"] is None:  # commands have none; one signature is one command, of one second
+    # slash commands have no id, but the signature identifies one command in one second
+    if ids_by_scheme["slack"] is None:
         ids_by_scheme["slack"] = headers.get("x-slack-signature", "").lower()
     if isinstance(scheme, str):
         found = [ids_by_scheme[scheme]]

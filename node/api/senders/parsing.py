@@ -1,7 +1,7 @@
-"""The parts of a request as values: headers, fields of queries and forms, bodies.
+"""Parses the headers, query, form and body of a webhook request into workflow values.
 
-Senders are other people's systems, and some say a type or a charset that is not the body's. All of it takes a time that
-grows with the size of the body alone.
+Some third-party senders declare the wrong content type or charset, so parsing is lenient. The time that it takes
+depends only on the size of the body.
 """
 
 from __future__ import annotations
@@ -20,17 +20,18 @@ from node.language.values import Bytes, Value
 
 _BINARY: Final = "application/octet-stream"
 form_fields_max: Final = 1000
-"""Of a form or a query: two bytes are enough for a field, and it takes a hundred times the memory."""
+"""The most fields in a form or query. A two-byte field takes a hundred times that in memory."""
 
 
 class TooManyFormFields(ValueError):
-    """More than is read. The text names the limit."""
+    """Raised if a form or query has too many fields. The message names the limit."""
 
 
 def header_map(headers: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Headers by their names in lower case; lines of one name are joined by commas.
+    """Return the headers by lowercase name, with repeated headers joined by commas.
 
-    Letters beyond ASCII are UTF-8 or Latin-1, and the server leaves what is not UTF-8 as surrogates."""
+    Values are decoded as UTF-8, or else as Latin-1. The server passes invalid UTF-8 on as surrogates.
+    """
     lines: dict[str, list[str]] = {}
     for name, value in headers:
         raw = value.encode("utf-8", "surrogateescape")
@@ -39,23 +40,24 @@ def header_map(headers: Iterable[tuple[str, str]]) -> dict[str, str]:
 
 
 def parse_body(body: bytes, content_type: str) -> Value:
-    """What a body says by its type: the value of JSON, a text, or a file as Bytes; None for an empty one.
+    """Parse a body by its content type into a JSON value, text or `Bytes`. An empty body becomes None.
 
-    Raises ValueError for what is declared as JSON and is none: see `value_anyhow`."""
+    Invalid JSON raises `ValueError`. See also `parse_body_leniently`.
+    """
     kind = media_type(content_type)
-    if kind == _BINARY:  # a file, also where all of it could be read as a text
+    if kind == _BINARY:  # a file, even if it is valid text
         return Bytes(body, kind)
-    if kind.endswith("xml") or body.startswith(b"<?xml"):  # which may name its charset itself
+    if kind.endswith("xml") or body.startswith(b"<?xml"):  # XML may declare its own charset
         try:
             return text_of(Bytes(body, content_type), None) or None
         except InvalidEncoding:
-            pass  # some letters will be wrong
+            pass  # fall back to lossy decoding
     value = body_value(HttpResponse(200, {"content-type": content_type}, body))
     return value.removeprefix("\ufeff") if type(value) is str else value
 
 
 def parse_body_leniently(body: bytes, content_type: str) -> Value:
-    """The same, and what is wrongly called JSON is a text, or Bytes without a type."""
+    """Parse a body like `parse_body`, but return invalid JSON as text or untyped `Bytes`."""
     try:
         return parse_body(body, content_type)
     except ValueError:
@@ -63,7 +65,7 @@ def parse_body_leniently(body: bytes, content_type: str) -> Value:
 
 
 def begins_as_json(body: bytes) -> bool:
-    """Whether it can be nothing but an object or an array, or a broken one."""
+    """Return whether a body starts like a JSON object or array."""
     return body[:100].removeprefix(BOM_UTF8).lstrip()[:1] in (b"{", b"[")
 
 
@@ -71,7 +73,7 @@ def begins_as_json(body: bytes) -> bool:
 
 
 def parse_urlencoded(encoded: bytes, content_type: str = "") -> dict[str, Value]:
-    """`a=1&b=x+y`: a query or a form. A name that comes several times has a list. Raises PostedTooMuch."""
+    """Parse a query or form such as `a=1&b=x+y`. A repeated name gets a list. Raises `TooManyFormFields`."""
     halves = [
         percent_decoded(half)
         for field in _split(encoded, b"&", form_fields_max)
@@ -80,7 +82,7 @@ def parse_urlencoded(encoded: bytes, content_type: str = "") -> dict[str, Value]
     ]
     declared = charset(content_type)
     for name, value in zip(halves[::2], halves[1::2], strict=True):
-        if name in (b"charset", b"_charset_"):  # PayPal's way to say it, and that of browsers
+        if name in (b"charset", b"_charset_"):  # PayPal and browsers declare the charset in a field
             declared = declared or codec_for_charset(value.decode("latin-1"))
     codec = _detect_codec(b"&".join(halves), declared)
     texts = [half.decode(codec, "replace") for half in halves]
@@ -91,15 +93,17 @@ _BARE_PERCENT: Final = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 
 
 def percent_decoded(data: bytes) -> bytes:
-    """As `urllib.parse.unquote_to_bytes`, in a tenth of the time: a form may be JSON of some megabytes, encoded so.
+    """Decode percent escapes like `urllib.parse.unquote_to_bytes`, but ten times faster.
 
-    Quoted-printable is the same with another sign, and Python has that in C."""
+    A form can hold megabytes of encoded JSON. Quoted-printable differs only in its escape character, and Python
+    implements it in C.
+    """
     data = _BARE_PERCENT.sub(b"%25", data)
     return a2b_qp(data.replace(b"=", b"=3D").replace(b"%", b"="))
 
 
 def _detect_codec(data: bytes, declared: str) -> str:
-    """UTF-8 where the bytes are that: a text in a charset of one byte for each letter is no UTF-8 by accident."""
+    """Choose a codec. Valid UTF-8 overrides a declared single-byte charset, as it is rarely valid by accident."""
     if declared in MULTI_BYTE_CODECS:
         return declared
     try:
@@ -133,18 +137,19 @@ _BACKSLASHED: Final = re.compile(r'\\(["\\])')
 
 
 def parse_multipart(body: bytes) -> dict[str, Value] | None:
-    """Fields and files of a multipart form; a file is Bytes with its type and name, or None where none was chosen.
+    """Return the fields and files of a multipart form, or None if the body is not one.
 
-    None for what is no such form. Raises PostedTooMuch.
+    A file is `Bytes` with its type and name, or None if the user chose no file. Raises `TooManyFormFields`.
 
-    The boundary is taken from the first line: who writes the content type by hand often leaves it out there.
+    The boundary is read from the first line, because manually set content types often omit it.
     """
     body = body.removeprefix(b"\r\n")
     first = body[:200].partition(b"\n")
     boundary = first[0].rstrip()
     if not boundary.startswith(b"--") or not first[1]:
         return None
-    pieces = _split(body[len(boundary) :], b"\n" + boundary, form_fields_max + 1)  # the last is the end
+    # the last piece follows the closing boundary
+    pieces = _split(body[len(boundary) :], b"\n" + boundary, form_fields_max + 1)
     return _by_name(_parts(pieces))
 
 
@@ -170,12 +175,12 @@ def _part(head: bytes, data: bytes) -> tuple[str, Value]:
 
 
 def _unescaped(text: str) -> str:
-    """Browsers write `"` as a percent code, aiohttp all that is not ASCII, and old clients have backslashes."""
+    """Unescape a name. Browsers percent-encode quotes, aiohttp all non-ASCII, and old clients use backslashes."""
     return percent_decoded(_BACKSLASHED.sub(r"\1", text).encode()).decode("utf-8", "replace")
 
 
 def _file_name(disposition: dict[str, str]) -> str | None:
-    """Without the folders that some clients send along."""
+    """Return the file name of a part, without the directories that some clients include."""
     encoded = disposition.get("filename*", "").split("'", 2)  # RFC 8187: utf-8'de'M%C3%BCll.csv
     if len(encoded) == 3:
         name = percent_decoded(encoded[2].encode()).decode(

@@ -1,15 +1,14 @@
-"""Whether a request comes from who shares a secret with us: the signatures of web hooks, over the bytes as they came.
+"""Verifies webhook signatures against a shared secret, using the raw bytes of the request.
 
-| scheme | signed, with HMAC-SHA256 | tells when |
-| --- | --- | --- |
-| `github`, and Meta's | the body | no |
-| `stripe` | time, `.`, body | yes |
-| `slack` | `v0:`, time, `:`, body | yes |
-| `standard-webhooks`, and Svix's | id, `.`, time, `.`, body | yes |
-| `{"header": "X-Token"}` | nothing: the header has the secret itself | no |
-| `{"header": "X-Signature", "hmac": "sha256"}` | the body, with the named hash function | no |
+    Scheme                                        Signed with HMAC-SHA256             Has a timestamp
+    github (also Meta)                            BODY                                no
+    stripe                                        TIME.BODY                           yes
+    slack                                         v0:TIME:BODY                        yes
+    standard-webhooks (also Svix)                 ID.TIME.BODY                        yes
+    {"header": "X-Token"}                         nothing; the header is the secret   no
+    {"header": "X-Signature", "hmac": "sha256"}   BODY, with the named hash           no
 
-A hook may have several secrets while one replaces the other, and a sender may sign with several for the same reason.
+During a secret rotation, a webhook may have several secrets, and a sender may send several signatures.
 """
 
 from __future__ import annotations
@@ -26,10 +25,10 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from node.language.durations import format_duration
 
 SignatureScheme: TypeAlias = str | Mapping[str, str]
-"""What `signed` of a hook says."""
+"""The value of a webhook's `signed` setting."""
 
 signature_chars_max: Final = 4096
-"""Of one header that a signature needs. Stripe's and Svix's hold a signature for each secret."""
+"""The longest signature header. Stripe and Svix include one signature for each secret."""
 
 
 _HEADER_NAME: Final = re.compile(r"[A-Za-z0-9_-]{1,100}")
@@ -39,20 +38,20 @@ _SIGNATURE_PREFIX: Final = re.compile(r"\A[\w-]{1,20}[= ]")
 
 
 class SignatureInvalid(ValueError):
-    """The text is for who sets the hook up, and not for who has sent the request."""
+    """Raised if a signature is not accepted. The message is for the webhook's owner, not for the sender."""
 
 
 class _Signed(NamedTuple):
-    """What the headers say of a signature."""
+    """The signatures in a request's headers, and the data that is needed to verify them."""
 
     signatures: list[bytes]
-    prefix: str = ""  # what is signed before the body
+    prefix: str = ""  # the signed text that precedes the body
     at: int | None = None  # Unix seconds
     hash_name: str = "sha256"
 
 
 def check_scheme(scheme: Any, secrets: Sequence[str]) -> None:
-    """Raises ValueError for what no hook can be signed with; the text is for who writes it."""
+    """Raise a `ValueError` for the webhook's owner if the scheme or its secrets are invalid."""
     if isinstance(scheme, Mapping):
         header = scheme.get("header")
         is_known = (
@@ -88,8 +87,11 @@ def verify_signature(
     now: float,
     tolerance_s: float = 300.0,
 ) -> None:
-    """Raises SignatureInvalid unless the request is signed with one of the secrets, and, where that tells, at most
-    `tolerance_s` before or after `now`, in Unix seconds. `headers`: see `header_map`."""
+    """Raise `SignatureInvalid` unless the request is signed with one of the secrets.
+
+    If the scheme has a timestamp, it must be within `tolerance_s` of `now` (Unix seconds). `headers` comes from
+    `header_map`.
+    """
     if isinstance(scheme, str):
         signed = _SCHEMES[scheme](headers)
     elif is_custom_hmac(scheme):
@@ -115,7 +117,7 @@ def verify_signature(
 
 
 def matches_secret(secrets: Iterable[str], sent: str) -> bool:
-    """Whether a text is one of the secrets, in a time that does not tell how much of it is right."""
+    """Return whether a string is one of the secrets, using constant-time comparison."""
     return _any_equal([_key("", secret) for secret in secrets], [sent.encode()])
 
 
@@ -130,8 +132,8 @@ def _digest(key: bytes, prefix: bytes, body: bytes, hash_name: str) -> bytes:
 
 
 def _key(scheme: SignatureScheme, secret: str) -> bytes:
-    """Raises SignatureInvalid."""
-    key = secret.strip("\r\n").encode()  # a file that it was in ends so
+    """Convert a secret to an HMAC key, or raise `SignatureInvalid`."""
+    key = secret.strip("\r\n").encode()  # a secret from a file may end with a newline
     if scheme == "standard-webhooks":
         try:
             key = a2b_base64(key.removeprefix(b"whsec_"), strict_mode=True)
@@ -144,7 +146,7 @@ def _key(scheme: SignatureScheme, secret: str) -> bytes:
     return key
 
 
-# --- what each sender writes -------------------------------------------------------------------------------------
+# --- header formats of the providers ------------------------------------------------------------------------
 
 
 def _github(headers: Mapping[str, str]) -> _Signed:
@@ -170,7 +172,7 @@ def _slack(headers: Mapping[str, str]) -> _Signed:
 
 
 def standard_header_prefix(headers: Mapping[str, str]) -> str:
-    """How the headers of Standard Webhooks begin: Svix has its own name there."""
+    """Return the prefix of the Standard Webhooks headers, which is `webhook` or `svix`."""
     return "svix" if "svix-signature" in headers and "webhook-signature" not in headers else "webhook"
 
 
@@ -237,7 +239,7 @@ def _check_header(name: str, secrets: Sequence[str], headers: Mapping[str, str],
 
 
 def _header(headers: Mapping[str, str], name: str, *, beside: str = "") -> str:
-    """`beside`: the header that is there and needs this one. Raises SignatureInvalid."""
+    """Return a header, or raise `SignatureInvalid`. `beside` names the header that depends on it."""
     value = headers.get(name)
     if value is None:
         others = [f"{other} ({scheme})" for other, scheme in _SIGNED_BY.items() if other in headers]
@@ -252,13 +254,13 @@ def _header(headers: Mapping[str, str], name: str, *, beside: str = "") -> str:
 
 
 def _decoded(name: str, decode: Callable[[str], bytes], signatures: Iterable[str]) -> list[bytes]:
-    """Those that are one. Raises SignatureInvalid if none is."""
+    """Decode the well-formed signatures, or raise `SignatureInvalid` if there are none."""
     found = []
     for signature in signatures:
         try:
             found.append(decode(signature))
         except ValueError:
-            continue  # a sender may add one of a later version
+            continue  # a sender may add a signature in a newer format
     if not found:
         raise SignatureInvalid(f"the header {name} has no signature that can be read, or is there twice")
     return found

@@ -1,4 +1,4 @@
-"""How a route of any feature asks the tables of analytics (node/inquiry.py), and says how fresh the answer is."""
+"""Lets the routes of any feature query the analytics tables (node/analytics_query.py) and report their freshness."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from node.errors import Forbidden
 A = TypeVar("A")
 
 ANALYTICS_PROBLEMS: Final = (400, 413, 429, 503, 507)
-"""Of whatever asks the tables."""
+"""The error statuses of a route that queries the tables."""
 FRESHNESS_PROPERTIES: Final[dict[str, Json]] = {
     "complete_until": {
         **TIME,
@@ -33,19 +33,22 @@ FRESHNESS_PROPERTIES: Final[dict[str, Json]] = {
     "gaps": {"type": "array", "items": ref("AnalyticsGap")},
     "node": {**TEXT, "description": "The voter that has answered."},
 }
-"""Properties of every answer."""
+"""The schema properties that every analytics response has."""
 
 
 class AnalyticsQueryService(BackgroundService):
-    """The part of a node that has inquiries answered."""
+    """The base class of the background service that runs analytics queries."""
 
     async def run_query(self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
-        """For the present caller. Raises what the inquiry does, Forbidden, Overloaded, TooLarge and Unavailable."""
+        """Run a query as the current caller.
+
+        Raises the query's own errors, `Forbidden`, `Overloaded`, `TooLarge` or `Unavailable`.
+        """
         raise NotImplementedError
 
 
 def tenant_scope_of(call: Call, *, all_tenants: bool = False) -> TenantScope:
-    """Raises Forbidden."""
+    """Return the tenant scope of a query. Raises `Forbidden` if the caller may not use `all_tenants`."""
     if all_tenants and not call.caller.everywhere:
         text = f"{call.caller.subject} has a role in tenant {call.caller.tenant} alone"
         raise Forbidden(f"{text}; the rows of all tenants need one that holds for all")
@@ -55,14 +58,14 @@ def tenant_scope_of(call: Call, *, all_tenants: bool = False) -> TenantScope:
 async def query_analytics(
     call: Call, query: AnalyticsQuery[A], *, all_tenants: bool = False
 ) -> AnalyticsResult[A]:
-    """Of the caller's tenant, or of all. Raises what `HasTables.ask` does."""
+    """Run a query for the caller's tenant, or for all. See `AnalyticsQueryService.run_query` for the errors."""
     return await call.node.service(AnalyticsQueryService).run_query(
         query, tenant_scope_of(call, all_tenants=all_tenants)
     )
 
 
 def freshness_object(freshness: Freshness) -> dict[str, Any]:
-    """See FRESH."""
+    """Render the fields in `FRESHNESS_PROPERTIES`."""
     gaps = [
         {
             "since": time_text(g.since),

@@ -1,4 +1,4 @@
-"""The question of an approval as JSON: for those who are logged in, and for the page of a link."""
+"""Loads an approval and renders it as JSON, for logged-in users and for the page of a signed link."""
 
 from __future__ import annotations
 
@@ -30,23 +30,23 @@ _PATH: Final = re.compile(r"[0-9]{1,15}(?:,[0-9]{1,15}){0,99}")
 
 
 async def fetch_approval(call: Call) -> ApprovalRequestView:
-    """That which a call names by `id`, `step` and PATH_QUERY, if it is there for the caller. Raises NotFound."""
+    """Return the approval that the request names, or raise `NotFound` if the caller cannot see it."""
     return await call.call_leader(await approval_query_of(call))
 
 
 async def approval_query_of(call: Call) -> GetApproval:
-    """What to ask the leader for it."""
+    """Build the leader query for the approval that the request names by `id`, `step` and `PATH_QUERY`."""
     given = call.query().get("path", "")
     if given and _PATH.fullmatch(given) is None:
         raise invalid_query("path", "path is the numbers of items, as in 0,2")
     with acting_as(msgspec.structs.replace(call.caller, asks=Permission.READ.value)):
-        id = await execution_id_of(call)  # a part of one is looked for among those that the caller may read
+        id = await execution_id_of(call)  # resolve a partial id among the executions that the caller may read
     path = tuple(map(int, given.split(","))) if given else ()
     return GetApproval(id, call.parameters["step"], path)
 
 
 def approval_object(view: ApprovalRequestView) -> dict[str, Any]:
-    """As QUESTION says."""
+    """Render an approval as `APPROVAL_SCHEMA` describes it."""
     form = msgspec.json.decode(view.form)
     return {
         "execution": view.execution_id,

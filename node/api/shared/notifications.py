@@ -1,7 +1,7 @@
-"""`notify` of a goal or a budget: a tenant's workflow is started once for something that the cluster has found.
+"""Starts the `notify` workflow of an SLO or a budget exactly once for each alert.
 
-What was found stands in the state with an id, until its start is recorded there. Whoever finds it so starts the
-workflow, all under one idempotency key and with the same inputs.
+An alert stays in the replicated state under its id until its start has been recorded there. Any node that finds it
+pending starts the workflow, always with the same idempotency key and inputs.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ PROBLEM_CHARS_MAX: Final = 500
 
 
 def notification_request(notify: str, inputs: Mapping[str, Any], id: str, by: Caller) -> StartRequest:
-    """Whoever sends it, and however often, it makes one execution, in the tenant of `by`."""
+    """Build a start request in the tenant of `by`. It creates one execution, however often it is sent."""
     workflow_id, pin = split_name(notify)
     return StartRequest(
         execution_id=new_execution_id(),
@@ -55,7 +55,7 @@ async def start_notification(start: ExecutionStarter, request: StartRequest, own
 async def check_notify_workflow(
     leader: Coordinator, tenant: str, notify: str, sample_inputs: Mapping[str, Any], *, sender: str
 ) -> None:
-    """Raises NotFound, and RequestInvalid for a workflow that would not start with such inputs."""
+    """Raise `NotFound` or `RequestInvalid` if the `notify` workflow would not start with these inputs."""
     workflow_id, pin = split_name(notify)
     try:
         await leader.check_inputs(tenant, workflow_id, pin, codec.encode(sample_inputs))

@@ -1,4 +1,4 @@
-"""Big values on their way into the payload store and out of it: how many at once, and the files that they lie in."""
+"""Concurrency limits and temporary files for payload uploads and downloads."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from node.values.encryption import Encryptor
 from node.values.references import CHUNK_BYTES
 
 uploads_max: Final = 32
-"""Bodies that this node receives at once, however slowly they come: each takes up to 64 MiB of its disk meanwhile."""
+"""The most concurrent uploads to this node. Each uses up to 64 MiB of disk, however slow it is."""
 downloads_max: Final = 32
-"""JSON documents that it sends at once: each lies on its disk meanwhile."""
+"""The most concurrent JSON downloads from this node. Each is spooled to disk."""
 conversions_max: Final = 8
-"""Values that it converts, seals or opens at once; the others wait, and for no client."""
+"""The most values that are converted, encrypted or decrypted at once. Others wait, but never on a client."""
 UPLOAD_S_MAX: Final = 600.0
 
 
 class TransferSlots:
-    """Counts what lasts as long as its client likes. Too much of it is refused: a wait might last as long."""
+    """Limits transfers whose duration the client controls. Excess ones are rejected, as a wait could be long."""
 
     def __init__(self, kind: str, slots_max: int) -> None:
         self._kind = kind
@@ -34,7 +34,7 @@ class TransferSlots:
 
     @contextlib.contextmanager
     def reserve(self) -> Iterator[None]:
-        """Raises Overloaded."""
+        """Reserve a slot for the duration of the block, or raise `Overloaded`."""
         if self._in_use >= self._slots_max:
             limit = f"{self._kind}_max"
             raise Overloaded(
@@ -50,7 +50,7 @@ class TransferSlots:
 
 
 class PayloadTransferLimits:
-    """What is under way on this node: `call.server.own(Transfers)`."""
+    """The transfer limits of one node. Get them with `call.server.singleton(PayloadTransferLimits)`."""
 
     def __init__(self) -> None:
         self.converting = asyncio.Semaphore(conversions_max)
@@ -60,7 +60,7 @@ class PayloadTransferLimits:
 
 @contextlib.contextmanager
 def spool_files(directory: Path, count: int) -> Iterator[list[Path]]:
-    """Names of files that are gone afterwards."""
+    """Provide paths for temporary files, and delete the files when the block ends."""
     paths = [directory / secrets.token_hex(16) for _ in range(count)]
     try:
         yield paths
@@ -70,12 +70,12 @@ def spool_files(directory: Path, count: int) -> Iterator[list[Path]]:
 
 
 def encrypt_file(path: Path, encryptor: Encryptor) -> None:
-    """What is in the file, sealed, in its place."""
+    """Encrypt a file in place."""
     path.write_bytes(for_store(encryptor.encrypt(path.read_bytes())))
 
 
 def write_with_head(head: bytes, body: Path, value: Path) -> None:
-    """`value` gets the head, and then what `body` has."""
+    """Write `head`, followed by the content of the file `body`, to the file `value`."""
     with body.open("rb") as source, value.open("wb") as target:
         target.write(head)
         shutil.copyfileobj(source, target, CHUNK_BYTES)

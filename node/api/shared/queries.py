@@ -1,4 +1,4 @@
-"""What several features ask the leader: executions by what they are, registered workflows, signals, questions."""
+"""The leader queries and mutations that several features share: executions, workflows, signals, approvals."""
 
 from __future__ import annotations
 
@@ -27,8 +27,11 @@ if TYPE_CHECKING:
 
 
 class ListExecutions(Query[ExecutionPage], frozen=True, kw_only=True):
-    """Newest first. `text`: a part of the id, workflow, tags or error, in any case; `since` and `until`: when it was
-    accepted. A page may have fewer items than `limit`, or none, and a cursor."""
+    """Lists executions, newest first.
+
+    `text` matches part of the id, workflow, tags or error, ignoring case. `since` and `until` bound the creation time.
+    A page can be short or empty and still have a cursor.
+    """
 
     method = "engine.list"
     asked_by = "any node"
@@ -56,7 +59,7 @@ class ListExecutions(Query[ExecutionPage], frozen=True, kw_only=True):
 
 
 class ListPermissions(Query[list[Permission]], frozen=True):
-    """What whoever asks may do to something in its tenant, by rules and grants."""
+    """Lists the permissions that policies and grants give the caller on any resource of its tenant."""
 
     method = "engine.permitted"
     asked_by = "any node"
@@ -68,20 +71,20 @@ class ListPermissions(Query[list[Permission]], frozen=True):
 
 
 class GetWorkflow(Query[WorkflowView], frozen=True):
-    """Raises NotFound."""
+    """Fetches a registered workflow, or raises `NotFound`."""
 
     method = "engine.workflow"
     asked_by = "any node"
     is_near = True
     workflow_id: str
-    version: VersionPin = None  # a label from feature level 10 on
+    version: VersionPin = None  # a label requires feature level 10
 
     async def execute(self, leader: Coordinator) -> WorkflowView:
         return leader.get_workflow(self.workflow_id, self.version)
 
 
 class ListWorkflows(Query[tuple[list[WorkflowView], str | None]], frozen=True):
-    """The current version of each, by id, and where to go on."""
+    """Lists the current version of each workflow by id, with the cursor for the next page."""
 
     method = "engine.workflows"
     asked_by = "any node"
@@ -94,7 +97,10 @@ class ListWorkflows(Query[tuple[list[WorkflowView], str | None]], frozen=True):
 
 
 class RegisterWorkflowMutation(Mutation[WorkflowView], frozen=True, tag=3):
-    """The same meaning gives the same version. `if_version`, `if_hash`: see the command; raises Conflict."""
+    """Registers a workflow. An equivalent definition does not create a new version.
+
+    Raises `Conflict` if `if_version` or `if_hash` does not match. The registration command describes both.
+    """
 
     asked_by = "any node"
     workflow_id: str
@@ -120,7 +126,7 @@ class RegisterWorkflowMutation(Mutation[WorkflowView], frozen=True, tag=3):
 
 
 class DeleteWorkflowMutation(Mutation[None], frozen=True, tag=4):
-    """Raises NotFound."""
+    """Deletes a workflow, or raises `NotFound`."""
 
     asked_by = "any node"
     workflow_id: str
@@ -134,7 +140,7 @@ class DeleteWorkflowMutation(Mutation[None], frozen=True, tag=4):
 
 
 class GetApproval(Query[ApprovalRequestView], frozen=True):
-    """What an approval asks, or has asked. Raises NotFound, also while it has not begun to wait."""
+    """Fetches an open or closed approval. Raises `NotFound`, also if the step has not started waiting."""
 
     method = "engine.question"
     asked_by = "any node"
@@ -147,7 +153,7 @@ class GetApproval(Query[ApprovalRequestView], frozen=True):
 
 
 class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
-    """Hand a value to the step that waits for `name`, now or later. See Signalling.send."""
+    """Sends a value to the step that waits for the signal `name`, now or later. See `SignalHandler.send`."""
 
     asked_by = "any node"
     execution_id: str
@@ -157,7 +163,7 @@ class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
 
     @property
     def at(self) -> StepLocation | None:
-        """None: for whichever step waits for it."""
+        """The target step and loop path. None means any step that waits for the signal."""
         return None
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
@@ -167,7 +173,7 @@ class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
                 self.execution_id, self.name, self.payload, key=self.key, at=at, require_path=require_path
             )
         except Conflict as error:
-            if not in_doubt or leader.cluster_level() >= 2:  # then its history has the key
+            if not in_doubt or leader.cluster_level() >= 2:  # from feature level 2, the history has the key
                 raise
             raise OutcomeUnknown(
                 f"{error.message}; it may have taken this signal before: its history tells"
@@ -175,11 +181,12 @@ class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
 
 
 class SendSignalToStep(SendSignal, frozen=True, tag=8):
-    """For one step and loop path alone, which has to wait for it now. It has a tag of its own: a leader of an earlier
-    release would pass over these fields, and hand it to another item.
+    """Sends a signal to one step and loop path, which must be waiting for it now.
 
-    From feature level 20 on, `step` may be empty. Any step may then receive the signal, but an approval in a loop
-    does so only while its first round is the only one waiting.
+    It has its own tag, because an older leader would ignore these fields and deliver the signal to another item.
+
+    From feature level 20, `step` may be empty. Any step may then receive the signal, but an approval in a loop does so
+    only while its first iteration is the only one waiting.
     """
 
     step: str = ""

@@ -1,4 +1,4 @@
-"""What steps have printed and logged: one feature keeps it, others hand it out."""
+"""The interface through which other features read step logs."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any, Protocol, runtime_checkable
 
 
 class StepLogLineLike(Protocol):
-    """Its texts may be sealed."""
+    """A line of a step log. Its strings may be encrypted."""
 
     time: float
     step: str
@@ -18,12 +18,12 @@ class StepLogLineLike(Protocol):
 
 @runtime_checkable
 class StepLogSource(Protocol):
-    """A part of the node."""
+    """The background service that stores step logs."""
 
     async def read(self, execution_id: str) -> Sequence[StepLogLineLike]:
-        """Oldest first. Raises Unavailable."""
+        """Return the log lines of an execution, oldest first. Raises `Unavailable`."""
         ...
 
     async def told_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
-        """The last so many of these, as the API tells them. Raises Unavailable."""
+        """Return the last `count_max` lines as API objects. Raises `Unavailable`."""
         ...

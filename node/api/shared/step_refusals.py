@@ -1,4 +1,4 @@
-"""What the steps of an execution were refused: one feature keeps it, another one tells it."""
+"""The interface through which other features read the accesses that an execution's steps were denied."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from msgspec import Struct
 
 
 class StepRefusal(Struct, frozen=True):
-    """The first time in its execution. `rules`: that forbid it; none: nothing permits it. Texts may be sealed."""
+    """The first time that a step was denied an access in its execution.
+
+    `rules` lists the rules that forbid the access, and is empty if no rule permits it. The strings may be encrypted.
+    """
 
     step: str
     attempt: int
@@ -22,8 +25,8 @@ class StepRefusal(Struct, frozen=True):
 
 @runtime_checkable
 class StepRefusalSource(Protocol):
-    """A part of the node."""
+    """The background service that stores the denied accesses of steps."""
 
     async def refusals(self, execution_id: str) -> list[StepRefusal]:
-        """Oldest first. Raises Unavailable."""
+        """Return an execution's denied accesses, oldest first. Raises `Unavailable`."""
         ...

@@ -1,8 +1,9 @@
-"""Working at the nearest node, in a cluster of several regions. With one region nothing of it runs.
+"""Region-local reads in a multi-region cluster. They are inactive with a single region. Start with `router.py`.
 
-vicinity.py   who stands where; whether this node is cut off, and where changes are taken then
-visit.py      what a request to the API has asked for, and how old its answer is
-reading.py    which replica of the region is asked, and when the leader in its place
-replica.py    a replica's answers
-keeping_up.py whether it may give any
+router.py           chooses a replica in this region, or falls back to the leader
+replica.py          serves reads from a replica
+lag_monitor.py      decides whether a replica is current enough to serve them
+topology.py         tracks the region of each node, and whether this node is cut off
+request_context.py  records whether an API request allows local reads, and their freshness
+wire.py             the messages
 """

@@ -1,8 +1,8 @@
-"""Whether a replica keeps up with the leader, and what the leader knows beside the log.
+"""Tracks a replica's lag behind the leader, and fetches the leader's state that is not in the log.
 
-A follower cannot tell by itself how far it lags, so it asks: once for each leader, and every `pace_s` while somebody
-reads here. No read waits for that, except where the replica has not been found current since it last lost touch, and
-where the answer depends on which attempts run and the leader's last word on that is old.
+A follower cannot measure its own lag, so it polls the leader: once per new leader, and every `pace_s` while it serves
+reads. A read waits for a poll in only two cases: the replica has not been checked since it last lost contact, or the
+result depends on a list of running attempts that is out of date.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ from raft.machine import RaftStatus
 T = TypeVar("T")
 
 running_reported_max: Final = 20_000
-"""Attempts that the leader tells a replica to be running; with more, what depends on that is read at the leader."""
+"""The maximum running attempts that the leader reports. Above it, reads that depend on them go to the leader."""
 etas_requested_max: Final = 100
-"""Executions whose expected ends a replica asks for at once: those that were read last."""
-_POLL_S: Final = 0.004  # nothing tells of an entry without commands
+"""The maximum executions whose ETAs are requested per poll. The most recently read ones are chosen."""
+_POLL_S: Final = 0.004  # entries without commands trigger no notification
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaLagSettings:
-    """Numbers of reading at a replica."""
+    """Settings for serving reads from a replica."""
 
     lag_s_max: float = 1.0
     """Maximum lag behind the leader at which a replica serves reads. Applies only while a leader is reachable."""
@@ -52,7 +52,7 @@ class ReplicaLagSettings:
 
 
 class ReplicaLagMonitor:
-    """Of one node with a replica. `close()` at its end."""
+    """Decides whether one node's replica is current enough to serve reads. Call `close` at shutdown."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class ReplicaLagMonitor:
     ) -> None:
         self.settings = settings or ReplicaLagSettings()
         self.running: frozenset[AttemptKey] | None = frozenset()
-        """As the leader last said; None: too many to tell."""
+        """The running attempts as the leader last reported them, or None if there were too many."""
         self.ends: dict[str, EtaRange] = {}
         self._coordinator = coordinator
         self._calls = calls
@@ -75,7 +75,7 @@ class ReplicaLagMonitor:
         self._status = status
         self._loop = asyncio.get_running_loop()
         self._is_behind = False
-        self._is_checked = False  # since it last lost touch
+        self._is_checked = False  # since contact was last lost
         self._read_at = self._running_wanted_at = self._running_reported_at = -inf
         self._expected: dict[str, float] = {}  # when each was last read
         self._waiters: set[asyncio.Timeout] = set()
@@ -88,13 +88,13 @@ class ReplicaLagMonitor:
         topology.on_spread = self._check_anew
 
     async def close(self) -> None:
-        """It asks no more."""
+        """Stop polling the leader."""
         self._is_closed = True
         if self._poll_task is not None and self._poll_task.cancel():
             await asyncio.wait({self._poll_task})
 
     def is_complete(self) -> bool:
-        """Does it copy the log, and has it all of the history?"""
+        """Return whether the replica receives the log and has the complete history."""
         status = self._status()
         return (
             status is not None
@@ -108,7 +108,10 @@ class ReplicaLagMonitor:
         return self._watch.has_current_access_data()
 
     async def may_serve(self, floor: int, *, is_cut_off: bool) -> bool:
-        """With everything up to the entry `floor` in the answer. `is_cut_off`: the reader has no leader to ask."""
+        """Return whether the replica can serve a read that reflects the log up to index `floor`.
+
+        `is_cut_off` means that the reader cannot reach a leader.
+        """
         if not self.is_complete():
             return False
         if not (self.has_current_access_data() or is_irrevocable(current_caller())):
@@ -125,7 +128,7 @@ class ReplicaLagMonitor:
         return await self._has_applied(floor, self.settings.patience_s)
 
     async def refresh_running(self) -> bool:
-        """An answer has depended on `running`. True: that was old, and the leader was asked."""
+        """Refresh `running` if it is stale, after a read has used it. Returns whether it was stale."""
         now = self._running_wanted_at = self._loop.time()
         if now - self._running_reported_at <= self.settings.lag_s_max + self.settings.pace_s:
             return False
@@ -136,14 +139,14 @@ class ReplicaLagMonitor:
         return True
 
     def request_eta(self, execution_id: str) -> None:
-        """Its expected end is in `ends` soon, if the leader knows one."""
+        """Request an execution's ETA, which soon appears in `ends` if the leader has one."""
         self._expected.pop(execution_id, None)
         self._expected[execution_id] = self._loop.time()
         if len(self._expected) > etas_requested_max:
             del self._expected[next(iter(self._expected))]
 
     async def while_current(self, waiting: Awaitable[T]) -> T:
-        """Wait for what the log is to bring. Raises Unavailable when it brings nothing any more."""
+        """Await something that depends on new log entries. Raises `Unavailable` if the replica falls behind."""
         broken = asyncio.timeout(None)
         try:
             async with broken:
@@ -158,7 +161,7 @@ class ReplicaLagMonitor:
                 raise
             raise Unavailable("the replica of this region has fallen behind") from None
 
-    # ---- asking the leader ------------------------------------------------------------------------------------
+    # ---- polling the leader --------------------------------------------------------------------------------
 
     def _check_anew(self) -> None:
         self._is_checked = False
@@ -195,7 +198,7 @@ class ReplicaLagMonitor:
                     await self._hurry.wait()
 
     def _is_replicating(self) -> bool:
-        """One whose vote was taken away hears of no leader any more."""
+        """Return whether Raft still reports a leader, which stops after this node is removed as a voter."""
         status = self._status()
         return status is not None and status.leader_id is not None and self._watch.vicinity is not None
 
@@ -221,7 +224,7 @@ class ReplicaLagMonitor:
                 if call.wants_running:
                     self.running = None if pace.running is None else frozenset(pace.running)
                     self._running_reported_at = self._loop.time()
-        except ThaiyyalError:  # also of a leader of an earlier release
+        except ThaiyyalError:  # includes a leader that runs an older release
             self._is_behind |= self._topology.is_in_touch() and not self._is_checked
             return
         self.ends = pace.ends

@@ -1,4 +1,4 @@
-"""A replica answers the readers of its region: its own node's, and those of nodes that have none."""
+"""Serves reads from a replica, for its own node and for the nodes in its region that have none."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ Handler = Callable[[bytes], Awaitable[bytes]]
 
 
 class LocalReadServer:
-    """Of one node with a replica."""
+    """Handles the region-local read RPCs on a node with a replica."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class LocalReadServer:
         calls.serve_stream(wire.EVENTS, self._on_events)
 
     def serve(self, method: str, handler: Handler) -> None:
-        """A read that any node may ask of the leader, and that is no Question, as this replica answers it."""
+        """Register the local handler for a leader read that is open to all nodes and is not a `Query`."""
         self._handlers[method] = handler
 
     async def _on_status(self, caller: str, payload: bytes) -> bytes:
@@ -81,7 +81,7 @@ class LocalReadServer:
         return engine_wire.encode(wire.LocalReadResponse(replica.applied_index, age_s, answer, error))
 
     async def _prepare_read(self, caller: str, call: wire.LocalReadRequest) -> Callable[[], Awaitable[bytes]]:
-        """What gives the answer, and may be run twice. A wait is over by then."""
+        """Perform any requested wait, then return a function that computes the response and may be called twice."""
         if call.method in self._handlers:
             return partial(self._handlers[call.method], call.payload)
         if call.method == engine_wire.GET:
@@ -109,7 +109,7 @@ class LocalReadServer:
         raise RequestInvalid(f"only the leader answers this question of {call.method[:100]}")
 
     async def _with_running(self, work: Callable[[], Awaitable[bytes]], *, is_cut_off: bool) -> bytes:
-        """Which attempts are with workers is not in the log: the leader's last word stands for it."""
+        """Run a read using the leader's last report of running attempts, which the log does not record."""
         used_running = False
 
         def runs(key: AttemptKey) -> bool:
@@ -149,7 +149,7 @@ class LocalReadServer:
         return engine_wire.encode(view)
 
     async def _on_events(self, caller: str, payload: bytes) -> AsyncIterator[bytes]:
-        """It ends without the empty list where the rest is to be had elsewhere."""
+        """Stream an execution's events. The final empty list is omitted if the rest must be read elsewhere."""
         call, coordinator = wire.decoded(payload, wire.LocalReadRequest), self._coordinator
         request = wire.decoded(call.payload, engine_wire.EventsCall)
         if not await self._lag_monitor.may_serve(call.floor, is_cut_off=call.is_cut_off):

@@ -1,4 +1,4 @@
-"""A request to the API, as far as regions concern it. There is none in a cluster of one region."""
+"""The region-related state of the current API request. It is not set in a single-region cluster."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from node.coordinator.engine import ReplicaFreshness
 
 @dataclass(slots=True)
 class RegionalRequest:
-    """Somebody waits for it: where no leader can be reached, they are told so at once."""
+    """An API request in a multi-region cluster. A client is waiting, so it fails fast if no leader is reachable."""
 
     is_near: bool = False
-    """A replica of this region may answer what it reads."""
+    """Whether a replica in this region may serve the request's reads."""
     freshness: ReplicaFreshness | None = None
-    """Of the oldest such answer."""
+    """The freshness of the oldest replica response that the request used."""
 
     def record_read(self, freshness: ReplicaFreshness | None) -> None:
-        """A replica has answered."""
+        """Record the freshness of a replica's response."""
         known = self.freshness
         if freshness is not None and (known is None or freshness.applied_index < known.applied_index):
             self.freshness = freshness
@@ -31,6 +31,6 @@ current_regional_request: Final[ContextVar[RegionalRequest | None]] = ContextVar
 
 
 def allows_local_reads() -> bool:
-    """May a replica of this region answer the running task?"""
+    """Return whether a replica in this region may serve the running task's reads."""
     request = current_regional_request.get()
     return request is not None and request.is_near

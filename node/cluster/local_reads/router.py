@@ -1,14 +1,14 @@
-"""Reads that a replica of this region may answer: which one is asked, and when the leader in its place.
+"""Routes reads to a replica in this region, and falls back to the leader.
 
-Nothing that was seen through this node is unseen again. Each answer of the leader or of a replica says how far that one
-was; the highest is the **floor**, and a replica answers once it has applied so far. What is acknowledged reaches the
-replicas at about the time that it reaches this node, so that is a wait of milliseconds.
+Reads through one node are monotonic. Every response carries the responder's applied index. The highest so far is the
+**floor**, and a replica responds only once it has applied that index. Acknowledged writes reach the replicas at about
+the same time as this node, so the wait takes milliseconds.
 
-A replica's "no" is not believed while there is a leader to ask: what it does not find may have been acknowledged
-elsewhere a moment ago.
+A replica's negative response is checked with the leader if there is one, because the missing resource may have just
+been created elsewhere.
 
-In a region that is cut off the floor may be out of reach for good, by the entries of the last moment before the cut.
-Then the replica that is furthest answers, except about the things that those entries changed through this node.
+In a region that is cut off, the last entries before the partition may never arrive, which makes the floor unreachable.
+The most current replica then serves all reads, except for resources that those entries changed through this node.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.errors import Forbidden, NotFound, RequestInvalid, ThaiyyalError, Unavailable
 
 changes_tracked_max: Final = 10_000
-"""Things of which a node remembers by which entry it has last changed them."""
+"""The maximum number of resources for which a node remembers the log index of its last change."""
 _READ_TIMEOUT_S: Final = 5.0
-"""For a replica of the region, beyond the reader's own wait."""
+"""The timeout for a replica's response, in addition to the reader's own wait."""
 _STATUS_TIMEOUT_S: Final = 1.0
 _RANKED_S: Final = 2.0
-"""So long it holds which replicas of a region that is cut off are furthest."""
+"""How long the ranking of replicas is cached in a region that is cut off."""
 _PENALTY_S: Final = 2.0
-"""A replica that gave no answer is asked last for so long."""
+"""How long a replica that did not respond is tried last."""
 
 
 class LocalReadRouter:
-    """Of one node, whatever its role."""
+    """Chooses where the reads of one node are served. Nodes of every role have one."""
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class LocalReadRouter:
         applied_here: Callable[[], int] | None,
         level: Callable[[], int],
     ) -> None:
-        """`applied_here`: None on a node without a replica."""
+        """Create the router. `applied_here` is None on a node without a replica."""
         self._topology = topology
         self._calls = calls
         self._watch = watch
@@ -67,10 +67,10 @@ class LocalReadRouter:
         self._ranking = asyncio.Lock()
         topology.reads = self
 
-    # ---- what the leader has said -----------------------------------------------------------------------------
+    # ---- tracking the floor --------------------------------------------------------------------------------
 
     async def call(self, peer: str, method: str, payload: bytes, *, timeout_s: float | None) -> bytes:
-        """As `Calls.call`, of the leader's engine; the answer raises the floor."""
+        """Call the leader's engine like `EngineRpc.call`, and raise the floor to the index of its response."""
         if self._level() < REGIONS_LEVEL:
             self.invalidate_floor()
             return await self._calls.call(peer, method, payload, timeout_s=timeout_s)
@@ -87,11 +87,11 @@ class LocalReadRouter:
         return response.answer
 
     def invalidate_floor(self) -> None:
-        """The leader has done or shown something without saying how far it was: the next read goes there."""
+        """Send the next read to the leader, after a response from it that carried no applied index."""
         self._invalidations += 1
 
     def changed(self, resource_id: str) -> None:
-        """An execution or a workflow, by a change that was acknowledged just now."""
+        """Record that a change to this execution or workflow has just been acknowledged."""
         if not resource_id:
             return
         self._changed.pop(resource_id, None)
@@ -110,7 +110,7 @@ class LocalReadRouter:
         thing: str = "",
         wait_s: float = 0.0,
     ) -> bytes:
-        """A replica's answer, else `of_leader()`. `thing`: what it is about. Raises as these, and Unavailable."""
+        """Read from a local replica, or else call `from_leader`. Raises their errors or `Unavailable`."""
         while True:
             is_cut_off = bool(self._topology.cut_off())
             refused: ThaiyyalError | None = None
@@ -134,7 +134,7 @@ class LocalReadRouter:
     async def read_replica(
         self, method: str, payload: Callable[[], bytes], *, thing: str = "", wait_s: float = 0.0
     ) -> bytes | None:
-        """The answer of a replica of this region; None: none is to be used. Raises what that one raises."""
+        """Return a local replica's response, or None if no replica is usable. Raises the replica's error."""
         is_cut_off = bool(self._topology.cut_off())
         for replica in await self._replicas(is_cut_off):
             call = wire.LocalReadRequest(method, payload(), self._floor_for(thing, is_cut_off), is_cut_off)
@@ -156,7 +156,7 @@ class LocalReadRouter:
         return None
 
     async def events(self, execution_id: str, after: int) -> AsyncGenerator[ExecutionEvent | None, None]:
-        """As far as replicas of this region have them. None: they are complete. Else the leader has the rest."""
+        """Yield the events that local replicas have, then None if that is all. Otherwise the leader has the rest."""
         is_cut_off = bool(self._topology.cut_off())
         for replica in await self._replicas(is_cut_off):
             request = engine_wire.encode(engine_wire.EventsCall(execution_id, after))
@@ -178,12 +178,14 @@ class LocalReadRouter:
                 return
 
     async def can_answer(self) -> bool:
-        """In a region that is cut off: is there a replica to read?"""
+        """Return whether any replica can serve reads while this region is cut off."""
         return not self._outdated.issuperset(await self._most_current())
 
     async def discover_regions(self) -> None:
-        """A worker that starts in a region that is cut off hears of the other regions from no one but the replicas
-        there. Ends when a leader is known."""
+        """Poll the local replicas until a leader or another region is known.
+
+        A worker that starts in a region that is cut off has no other way to learn about the other regions.
+        """
         while self._watch.leader_id is None and self._watch.vicinity is None:
             await asyncio.sleep(self._topology.settings.silent_s)
             if self._watch.leader_id is None:
@@ -195,7 +197,7 @@ class LocalReadRouter:
         return self._floor if self._applied_here is None else max(self._floor, self._applied_here())
 
     async def _replicas(self, is_cut_off: bool) -> list[str]:
-        """Whom to ask, in order."""
+        """Return the replicas to try, in order."""
         if is_cut_off:
             return await self._most_current()
         now, leader = self._loop.time(), self._watch.leader_id
@@ -211,7 +213,7 @@ class LocalReadRouter:
         )
 
     def _candidates(self) -> list[str]:
-        """Workers spread over the replicas."""
+        """Return the region's replicas in an order that differs per node, to spread the load."""
         me = self._topology.node_id
         others = sorted(self._topology.replicas_here(), key=lambda id: hash((me, id)))
         return others if self._applied_here is None else [me, *others]
@@ -245,5 +247,5 @@ class LocalReadRouter:
 
 
 def unconfirmed_not_found(missing: NotFound, why: Unavailable) -> Unavailable:
-    """In the place of a replica's "not found" that no leader confirms."""
+    """Return the error that replaces a replica's `NotFound` when no leader can confirm it."""
     return Unavailable(f"{missing.message} in this region, but it may be in another: {why.message}")

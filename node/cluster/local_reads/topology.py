@@ -1,11 +1,10 @@
-"""Who stands where, as this node last knew; whether it is cut off; and where changes are taken then.
+"""Tracks the region of each node, whether this node is cut off, and which region accepts writes if it is.
 
-A node is **cut off** when no leader has confirmed itself here for `silent_s` and its links reach too few voters to
-elect one. An election is not that: during it the links to a majority are up. Where they are and no leader comes all the
-same, as when only the way to the leader's region is gone, it is cut off after `leaderless_s`.
+A node is **cut off** if no leader has acknowledged it for `silent_s`, and it is connected to too few voters to elect
+one. An election does not count, because a majority stays connected during it. If a majority is connected but no leader
+appears, for example when only the leader's region is unreachable, the node is cut off after `leaderless_s`.
 
-All is worked out when somebody asks, from what links and heartbeats show anyway. A timer runs only while a request
-waits.
+The state is computed on demand from existing connections and heartbeats. A timer runs only while a request is waiting.
 """
 
 from __future__ import annotations
@@ -33,16 +32,16 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 locations_max: Final = 4096
-"""Nodes of which a node remembers where they stand."""
+"""The maximum number of nodes whose location is remembered."""
 failover_urls_max: Final = 8
-"""Of the region that a node names when it is cut off."""
+"""The maximum number of URLs in another region that a cut-off node suggests."""
 
 _ADDRESS: Final = re.compile(r"([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\]):[0-9]{1,5}", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CutOffSettings:
-    """When a node counts as cut off."""
+    """Settings that determine when a node counts as cut off."""
 
     silent_s: float = 2.5
     """Time without an acknowledged heartbeat after which a node that reaches too few voters counts as cut off.
@@ -55,20 +54,20 @@ class CutOffSettings:
 
 
 class FailoverRegion(NamedTuple):
-    """A region that takes changes, as far as is known, and the URLs of its nodes."""
+    """A region that is believed to accept writes, and the URLs of its nodes."""
 
     region: str
     addresses: list[str]
 
 
 class PeerReachability(Protocol):
-    """`node.links.mesh.Mesh`."""
+    """The required subset of `node.peers.mesh.Mesh`."""
 
     def is_up(self, peer: str, cls: TrafficClass) -> bool: ...
 
 
 class MemberLatencySource(Protocol):
-    """`node.cluster.distances.Distances`."""
+    """The required subset of `node.cluster.regions.latency.LatencyTracker`."""
 
     def nearest_first(self, node_ids: Iterable[str]) -> list[str]: ...
 
@@ -76,7 +75,7 @@ class MemberLatencySource(Protocol):
 
 
 class RegionTopology:
-    """Of one node. It is `watch.vicinity` while the node knows of another region."""
+    """One node's view of the regions. It is set as `watch.vicinity` while the node knows of another region."""
 
     reads: LocalReadRouter
 
@@ -95,28 +94,28 @@ class RegionTopology:
         self.distances = distances
         self.settings = settings or CutOffSettings()
         self.scheme = "https"
-        """Of this node's API, and so presumably of the others'."""
+        """The URL scheme of this node's API, which is assumed for the other nodes too."""
         self.unconfirmed_s: Callable[[], float] = lambda: float("inf")
-        """Since a leader has last confirmed itself here."""
+        """The seconds since a leader last acknowledged this node."""
         self.voters: Callable[[], frozenset[str]] = frozenset
-        """By the log here."""
+        """The voters according to the local log."""
         self.on_spread: Callable[[], None] = lambda: None
         self._watch = watch
         self._mesh = mesh
         self._loop = asyncio.get_running_loop()
         self._started_at = self._loop.time()
         self._locations: dict[str, NodeLocation] = {}
-        self._down_before: set[str] = set()  # dead while a leader was heard: no cut has made them so
+        self._down_before: set[str] = set()  # died while a leader was reachable, so not by a partition
         self._last_leader = ""
         self._in_flight: set[asyncio.Timeout] = set()
         self._news: asyncio.Event | None = None
         self._timer: asyncio.TimerHandle | None = None
         watch.add_listener(self._leader_changed)
 
-    # ---- who stands where -------------------------------------------------------------------------------------
+    # ---- node locations ------------------------------------------------------------------------------------
 
     def on_peer_changed(self, neighbour: DiscoveredPeer) -> None:
-        """Listener of gossip. A dead voter is remembered: from a region that is cut off all others look dead."""
+        """Handle a gossip update. Dead voters are retained, because all other regions look dead during a partition."""
         site, may_vote = site_of(neighbour.meta.labels), "voter" in neighbour.meta.roles
         is_dead = neighbour.state == "dead"
         self._down_before.discard(neighbour.id)
@@ -131,7 +130,7 @@ class RegionTopology:
         self._review()
 
     def members_changed(self, members: Iterable[ClusterMember], removed: Iterable[str]) -> None:
-        """As a replica has them: that is all that a node knows which starts while its region is cut off."""
+        """Add the voters from the replica, which is the only source for a node that starts while cut off."""
         for member in members:
             known = self._locations.get(member.id)
             if member.role == "voter" and (known is None or not known.api_address):
@@ -140,7 +139,7 @@ class RegionTopology:
         self.forget(removed)
 
     def add_locations(self, locations: Mapping[str, NodeLocation]) -> None:
-        """By a replica of this region."""
+        """Add the locations that a replica in this region reported."""
         for id, location in locations.items():
             with contextlib.suppress(ValueError):
                 if id not in self._locations and (not location.region or checked_region(location.region)):
@@ -148,7 +147,7 @@ class RegionTopology:
         self._review()
 
     def forget(self, node_ids: Iterable[str]) -> None:
-        """They were removed from the cluster."""
+        """Drop nodes that were removed from the cluster."""
         for id in node_ids:
             self._locations.pop(id, None)
             self._down_before.discard(id)
@@ -166,22 +165,22 @@ class RegionTopology:
             self.on_spread()
 
     def eligible_voters(self) -> dict[str, NodeLocation]:
-        """The other nodes that may, dead ones included."""
+        """Return the other nodes that are eligible to vote, including dead ones."""
         return {id: location for id, location in self._locations.items() if location.may_vote}
 
     def region_of(self, node_id: str) -> str | None:
-        """None: nothing is known of it."""
+        """Return a node's region, or None if the node is unknown."""
         if node_id == self.node_id:
             return self.region
         location = self._locations.get(node_id)
         return None if location is None else location.region
 
     def is_witness(self, node_id: str) -> bool:
-        """Of another node."""
+        """Return whether another node is a witness."""
         return node_id in self._locations and self._locations[node_id].is_witness
 
     def local_nodes(self) -> list[str]:
-        """The other nodes of this region that are not known to be dead, without witnesses."""
+        """Return the other nodes in this region, except witnesses and nodes that are known to be dead."""
         return [
             id
             for id, location in self._locations.items()
@@ -191,35 +190,37 @@ class RegionTopology:
         ]
 
     def replicas_here(self) -> list[str]:
-        """Those of them that may have a replica."""
+        """Return the local nodes that may have a replica."""
         return [id for id in self.local_nodes() if self._locations[id].may_vote]
 
     def reaches(self, node_id: str) -> bool:
-        """Is any link to it up? Every node keeps one to each that may vote."""
+        """Return whether any connection to the node is up. Every node stays connected to every eligible voter."""
         return node_id == self.node_id or any(self._mesh.is_up(node_id, cls) for cls in TrafficClass)
 
     def latency_allowance_s(self, node_id: str) -> float:
-        """What a call there may take longer for its distance: a new link and a full window take some round trips."""
+        """Return the extra timeout for a call to a distant node. Connecting and a full window take several
+        round trips.
+        """
         return 8 * (self.distances.to_member(node_id) or 0.0)
 
-    # ---- cut off ----------------------------------------------------------------------------------------------
+    # ---- partition detection -------------------------------------------------------------------------------
 
     def is_in_touch(self) -> bool:
-        """Has a leader confirmed itself here of late?"""
+        """Return whether a leader has recently acknowledged this node."""
         return self.unconfirmed_s() < self.settings.silent_s
 
     def reaches_leader(self) -> bool:
-        """Is one known, and a request to it would leave at once?"""
+        """Return whether a leader is known and a request to it could be sent immediately."""
         leader = self._watch.leader_id
         return leader is not None and (leader == self.node_id or self._mesh.is_up(leader, TrafficClass.API))
 
     def cut_off(self) -> str:
-        """Why nothing can be changed through this node; "": it is not cut off."""
+        """Explain why this node cannot accept writes, or return "" if it is not cut off."""
         unconfirmed_s = self.unconfirmed_s()
         if unconfirmed_s < self.settings.silent_s:
             return ""
         running_s = self._loop.time() - self._started_at
-        if running_s < self.settings.leaderless_s:  # its links are still being made
+        if running_s < self.settings.leaderless_s:  # still connecting after startup
             return ""
         who = f"region {self.region}" if self.region else "this node"
         since = f"it has heard no leader for {min(unconfirmed_s, running_s):.0f} s"
@@ -238,7 +239,10 @@ class RegionTopology:
         return ""
 
     def failover_region(self) -> FailoverRegion | None:
-        """That of the last leader, else the other one with most voters; one that was down before the cut comes last."""
+        """Return the region to suggest to clients: the last leader's, or else the other one with the most voters.
+
+        A region that was down before the partition is the last resort.
+        """
         nodes = {
             id: location
             for id, location in sorted(self._locations.items())
@@ -258,8 +262,10 @@ class RegionTopology:
         return FailoverRegion(region, [f"{self.scheme}://{p.api_address}" for p in there[:failover_urls_max]])
 
     async def wait_leader(self, timeout_s: float) -> None:
-        """Until a request would leave for the leader at once: so nothing that was never sent is in doubt. Raises
-        Unavailable when this node is cut off, or the time is over."""
+        """Wait until the leader is reachable, so that a request that was never sent is not left in doubt.
+
+        Raises `Unavailable` on timeout, or if this node is cut off.
+        """
         try:
             async with asyncio.timeout(timeout_s):
                 while not (reason := self.cut_off()):
@@ -274,7 +280,7 @@ class RegionTopology:
         raise Unavailable(reason)
 
     async def unless_cut_off(self, work: Awaitable[T]) -> T:
-        """What is under way to the leader. Raises OutcomeUnknown when this node is cut off meanwhile."""
+        """Await a call to the leader. Raises `OutcomeUnknown` if this node is cut off in the meantime."""
         broken = asyncio.timeout(None)
         try:
             async with broken:

@@ -1,4 +1,4 @@
-"""What nodes ask of a replica of their region, and replicas of the leader. New fields go to the end, with defaults."""
+"""The messages for region-local reads and for a replica's polls of the leader. Add new fields last, with defaults."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from node.errors import Unavailable
 
 T = TypeVar("T")
 
-READ: Final = "engine.near_read"  # NearCall -> NearAnswer
-EVENTS: Final = "engine.near_events"  # NearCall with an EventsCall -> a stream of NearEvents
-STATUS: Final = "engine.near_standing"  # nothing -> Standing
-LEADER_PROGRESS: Final = "engine.pace"  # of the leader: PaceCall -> Pace
+READ: Final = "engine.near_read"  # LocalReadRequest -> LocalReadResponse
+EVENTS: Final = "engine.near_events"  # LocalReadRequest with an EventsCall -> stream of LocalEventsPage
+STATUS: Final = "engine.near_standing"  # empty -> LocalReplicaStatus
+LEADER_PROGRESS: Final = "engine.pace"  # to the leader: LeaderProgressRequest -> LeaderProgress
 
 
 class LocalReadRequest(Struct, frozen=True, array_like=True):
-    """What the leader would be asked, of a replica that has applied `floor`. `is_cut_off`: the asker is."""
+    """A leader read, sent to a replica that must have applied index `floor`. `is_cut_off` describes the sender."""
 
     method: str
     payload: bytes
@@ -31,7 +31,7 @@ class LocalReadRequest(Struct, frozen=True, array_like=True):
 
 
 class LocalReadResponse(Struct, frozen=True, array_like=True):
-    """With neither `answer` nor `error` the replica is not to be used now."""
+    """A replica's response. If it has neither `answer` nor `error`, the replica is not usable now."""
 
     applied_index: int = 0
     age_s: float = 0.0
@@ -40,14 +40,14 @@ class LocalReadResponse(Struct, frozen=True, array_like=True):
 
 
 class LocalEventsPage(Struct, frozen=True, array_like=True):
-    """No events: none will come any more."""
+    """One page of an event stream. An empty page ends the stream."""
 
     applied_index: int
     events: list[ExecutionEvent]
 
 
 class NodeLocation(Struct, frozen=True, array_like=True):
-    """Where a node stands. `api_address`: host:port, or ""."""
+    """The region and role of a node. `api_address` is host:port, or ""."""
 
     region: str
     api_address: str
@@ -56,7 +56,7 @@ class NodeLocation(Struct, frozen=True, array_like=True):
 
 
 class LocalReplicaStatus(Struct, frozen=True, array_like=True):
-    """How far a replica is, None: it answers nothing; and the nodes that may vote, by their ids."""
+    """A replica's applied index, or None if it serves no reads, and the eligible voters by id."""
 
     applied_index: int | None
     places: dict[str, NodeLocation]
@@ -64,14 +64,16 @@ class LocalReplicaStatus(Struct, frozen=True, array_like=True):
 
 
 class LeaderProgressRequest(Struct, frozen=True, array_like=True):
-    """`expected`: executions whose expected ends are wanted."""
+    """A replica's poll of the leader. `expected` lists the executions whose ETAs it wants."""
 
     wants_running: bool = False
     expected: list[str] = []
 
 
 class LeaderProgress(Struct, frozen=True, array_like=True):
-    """How far the leader is, and what it knows beside the log. `running` None: not asked for, or too many."""
+    """The leader's applied index, and state that is not in the log. `running` is None if not requested or
+    too large.
+    """
 
     applied_index: int
     running: list[AttemptKey] | None = None
@@ -79,7 +81,7 @@ class LeaderProgress(Struct, frozen=True, array_like=True):
 
 
 def decoded(payload: bytes, kind: type[T]) -> T:
-    """Raises Unavailable."""
+    """Decode a message. Raises `Unavailable` if it is malformed."""
     any_kind: Any = kind
     try:
         found: T = msgspec.msgpack.decode(payload, type=any_kind)

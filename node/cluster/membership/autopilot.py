@@ -1,24 +1,29 @@
-"""Who votes: decides one step at a time how the set of voters gets to where it should be.
+"""The autopilot, which decides one step at a time how to reach the target set of voters.
 
-Pure: `observe` keeps what must be remembered from one look to the next in a `Memory`, `decide` says what to do now.
-Nothing here reads a clock or does anything; `steering.py` looks again and again while this node leads, and acts.
+The module is pure. `observe` carries state from one check to the next in an `AutopilotMemory`, and `decide` returns the
+next action. `controller.py` calls both regularly on the leader, and carries out the actions.
 
-The rules, in the order of their weight
- 1. No change leaves fewer working voters than a majority of the voters after it. Working: alive, and its log within
-    `lag_entries_max` entries or `lag_s` of what is committed.
- 2. It rests at odd numbers: an even one survives no more losses. The way from one to three passes two, so it is begun
-    only when both newcomers are ready, and an even number that cannot be completed within `even_after_s` is undone.
- 3. A voter that has not worked for `replace_after_s` is lost. It is replaced when another node is ready; of several
-    lost ones pairs are dropped, so that what lives survives more. The last lost one stays: no gain without it.
- 4. A voter that drains hands over leadership, then its vote: to a node that is ready, else the set shrinks to the next
-    odd number that the living can fill. It waits `drain_patience_s` for a node that is on its way.
- 5. Nodes become learners only as far as votes are to be filled. A learner is ready when it works and has the history,
-    and may vote when that has been so for `stable_s`, doubled for each time that it fell back lately. While fewer than
-    three vote no loss is survived: then `first_stable_s` is enough for one that never fell back.
- 6. A living member whose disk has keys of marked data goes on learning without a vote to fill: else it would never
-    hear that they are erased. To empty its log is not safe, as a voter that lags may still count on its vote.
+The rules, in order of priority:
 
-Where the nodes that may vote stand in several regions, `spreading.py` decides instead of `decide`.
+- Rule 1: After every change, a majority of the voters must be working. A node is working if it is alive and its log is
+  within `lag_entries_max` entries or `lag_s` of the commit index.
+- Rule 2: The number of voters settles at an odd number, because an even one tolerates no additional failure. Growing
+  from one to three passes through two, so it starts only when both new nodes are ready. An even number that lasts for
+  `even_after_s` is undone.
+- Rule 3: A voter that has not been working for `replace_after_s` is lost, and is replaced once another node is ready.
+  Lost voters are otherwise removed in pairs, so that the rest tolerate more failures. The last one stays, because
+  removing it gains nothing.
+- Rule 4: A draining voter transfers leadership first, and then its vote to a ready node. If none is ready, the set
+  shrinks to the next odd number that live nodes can fill. It waits up to `drain_patience_s` for a node that is catching
+  up.
+- Rule 5: Nodes become learners only when voters are needed. A learner is ready when it is working and has the history.
+  It can be promoted after being ready for `stable_s`, doubled for each recent setback. Fewer than three voters tolerate
+  no failure, so `first_stable_s` is then enough for a learner without setbacks.
+- Rule 6: A live member that has keys for classified data on its disk stays a learner even if no voter is needed.
+  Otherwise it would never learn that the keys were erased. Clearing its log is unsafe, because a lagging voter may
+  still count on its vote.
+
+If the eligible nodes span several regions, node/cluster/regions/region_autopilot.py replaces `decide`.
 """
 
 from __future__ import annotations
@@ -28,19 +33,19 @@ from dataclasses import dataclass, field, replace
 from typing import Final, Literal
 
 SETBACKS_MAX: Final = 5
-"""Doublings of `stable_s`: 10 s become 320 s at the most."""
+"""The maximum number of times that `stable_s` is doubled, so 10 s grows to at most 320 s."""
 
 
 PROMOTIONS_REFUSED_MAX: Final = 5
-"""A learner that the log refused so often does not count as ready for a minute."""
+"""After Raft rejects this many promotions of a learner, it does not count as ready for a minute."""
 
 _SLOTS_FOR_REPLACEMENTS: Final = 2
-"""Of `learners_max`: not taken by those that learn only for their keys."""
+"""The slots of `learners_max` that are unavailable to nodes that are learners only because they hold keys."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AutopilotSettings:
-    """The leader's count."""
+    """Settings of the autopilot. Only the leader's values take effect."""
 
     voters: int = 3
     """Target number of voters: 3 tolerate one failure, 5 two and 7 three. More would only slow down commits."""
@@ -97,35 +102,35 @@ class AutopilotSettings:
 
     @property
     def prepare_replacement_after_s(self) -> float:
-        """How long a voter is away before another node begins to learn for it."""
+        """The downtime of a voter after which its replacement becomes a learner."""
         return min(self.warm_after_s, self.replace_after_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VoterCandidate:
-    """One node that votes, learns, or may, as the leader sees it now."""
+    """A voter, a learner or a node that could become one, as the leader currently sees it."""
 
     id: str
-    vote: Literal["voter", "learner", "none"] = "none"  # by the newest configuration of the log
+    vote: Literal["voter", "learner", "none"] = "none"  # in the latest Raft configuration
     member: bool = True  # in the replicated list of members
-    may_vote: bool = True  # its role
-    alive: bool = True  # gossip says so, and its raft link is up if it votes or learns
+    may_vote: bool = True  # its role allows it to vote
+    alive: bool = True  # alive in gossip and, for a voter or learner, connected for Raft
     draining: bool = False
     history_complete: bool = False
-    has_keys: bool = False  # of marked data, on its disk
-    match: int = 0  # what of the log it has acknowledged
-    address: str = ""  # as its member entry says
-    log_address: str = ""  # as the log's configuration says
+    has_keys: bool = False  # its disk holds keys for classified data
+    match: int = 0  # the last log index that it acknowledged
+    address: str = ""  # from its member entry
+    log_address: str = ""  # from the Raft configuration
     region: str = ""
     is_witness: bool = False
-    is_full: bool = False  # its disk
-    value_awaited_s: float = 0.0  # for so long it has lacked a big value, though it counts as complete
-    is_excused: bool = False  # a drill silences it: that time does not count against it
+    is_full: bool = False  # its disk is full
+    value_awaited_s: float = 0.0  # how long it has lacked a payload while counting as complete
+    is_excused: bool = False  # isolated by a drill, which does not count as downtime
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterObservation:
-    """A moment of the cluster, seen by its leader. Each id once."""
+    """The leader's view of the cluster at one instant. Each node appears once."""
 
     leader_id: str
     commit_index: int
@@ -139,14 +144,14 @@ class Promote:
 
 @dataclass(frozen=True, slots=True)
 class Remove:
-    """From the log's configuration: it neither votes nor learns any more."""
+    """Removes a voter or learner from the Raft configuration."""
 
     node_id: str
 
 
 @dataclass(frozen=True, slots=True)
 class Learn:
-    """Make it a learner."""
+    """Adds a node to the Raft configuration as a learner."""
 
     node_id: str
     address: str
@@ -160,7 +165,7 @@ class Readdress:
 
 @dataclass(frozen=True, slots=True)
 class HandOver:
-    """Leadership goes to another voter."""
+    """Transfers leadership to another voter."""
 
     node_id: str
 
@@ -170,7 +175,7 @@ Action = Promote | Remove | Learn | Readdress | HandOver
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CandidateHealth:
-    """What is remembered of one node. Times are the caller's monotonic ones; None: it is not so now."""
+    """The health history of one node. Times are monotonic, and None means that the condition does not hold now."""
 
     working: bool = False
     failing_since: float | None = None  # not working
@@ -183,39 +188,40 @@ class CandidateHealth:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AutopilotMemory:
-    """What one leader remembers between two looks; a new leader begins with none."""
+    """The state that a leader carries between autopilot checks. A new leader starts with an empty one."""
 
     health: Mapping[str, CandidateHealth] = field(default_factory=dict)
     voters: int = 0
-    commits: tuple[tuple[float, int], ...] = ()  # (when, commit index): back to the last one older than lag_s
+    # (time, commit index), back to the newest that is older than `lag_s`
+    commits: tuple[tuple[float, int], ...] = ()
     even_since: float | None = None
     surplus_since: float | None = None  # more learners than are needed
-    failures: Mapping[Action, tuple[int, float]] = field(default_factory=dict)  # how often, not again before
+    failures: Mapping[Action, tuple[int, float]] = field(default_factory=dict)  # (count, earliest retry)
 
 
 @dataclass(frozen=True, slots=True)
 class AutopilotDecision:
     action: Action | None
     next: str
-    """What it does or waits for, in words; "" when nothing is left to do."""
+    """A description of the current action or blocker, or "" if there is nothing to do."""
 
 
 def majority(voters: int) -> int:
-    """How many of `voters` can decide."""
+    """Return the quorum size for this number of voters."""
     return voters // 2 + 1
 
 
-# ---- what is remembered -----------------------------------------------------------------------------------------
+# ---- state between checks ----------------------------------------------------------------------------------
 
 
 def observe(
     now: ClusterObservation, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> AutopilotMemory:
-    """`memory` after this look. Nodes that are no longer seen are forgotten."""
+    """Return `memory` updated with this observation. Nodes that are no longer observed are dropped."""
     commits = (*memory.commits, (at, now.commit_index))
     while len(commits) > 1 and commits[1][0] <= at - settings.lag_s:
         commits = commits[1:]
-    # The reference is never younger than lag_s, unless there is none: then what is committed now.
+    # Compare with a commit index that is at least `lag_s` old, or with the current one if there is none.
     reference = commits[0][1] if commits[0][0] <= at - settings.lag_s else now.commit_index
     health = {
         seat.id: _update_health(
@@ -237,7 +243,7 @@ def observe(
     )
     useful = _promotable_learners(now, seen, at, settings)
     wanted = _learners_wanted(now, seen, at, settings)
-    # One that is not ready may stay until enough are: to drop it and take it again would go on for ever.
+    # Retain unready learners until enough are ready. Otherwise they would be removed and added again forever.
     ready = sum(health[seat.id].ready_since is not None for seat in useful)
     surplus = len(useful) > wanted and ready >= wanted
     since = memory.surplus_since if memory.surplus_since is not None else at
@@ -245,7 +251,7 @@ def observe(
 
 
 def record_failure(memory: AutopilotMemory, action: Action, at: float) -> AutopilotMemory:
-    """`memory` after `action` was refused or did not come about: it is tried again, each time a bit later."""
+    """Return `memory` updated so that the failed or rejected `action` is retried with backoff."""
     count = memory.failures.get(action, (0, 0.0))[0] + 1
     return replace(memory, failures={**memory.failures, action: (count, at + min(2.0**count, 30.0))})
 
@@ -286,16 +292,16 @@ def _since(before: float | None, at: float) -> float:
     return at if before is None else before
 
 
-# ---- what is so --------------------------------------------------------------------------------------------------
+# ---- current health ----------------------------------------------------------------------------------------
 
 
 def working_voters(now: ClusterObservation, memory: AutopilotMemory) -> int:
-    """Voters that live and keep up."""
+    """Return the number of voters that are alive and caught up."""
     return sum(seat.vote == "voter" and memory.health[seat.id].working for seat in now.seats)
 
 
 def losses_survived(now: ClusterObservation, memory: AutopilotMemory) -> int:
-    """How many of the working voters may die before the cluster stops."""
+    """Return how many working voters can fail without stopping the cluster."""
     voters = sum(seat.vote == "voter" for seat in now.seats)
     return max(0, working_voters(now, memory) - majority(voters)) if voters else 0
 
@@ -307,12 +313,12 @@ def removal_is_safe(now: ClusterObservation, memory: AutopilotMemory, node_id: s
 
 
 def is_eligible_voter(seat: VoterCandidate) -> bool:
-    """A node that could vote in the long run."""
+    """Return whether the node can be a voter in the long term."""
     return seat.member and seat.may_vote and not seat.draining
 
 
 def failing_for(seat: VoterCandidate, memory: AutopilotMemory, at: float) -> float:
-    """Seconds since it last worked."""
+    """Return the seconds since the node was last working."""
     since = memory.health[seat.id].failing_since
     return 0.0 if since is None else at - since
 
@@ -320,7 +326,7 @@ def failing_for(seat: VoterCandidate, memory: AutopilotMemory, at: float) -> flo
 def stable_in(
     seat: VoterCandidate, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> float | None:
-    """Seconds until a node that is ready may vote; None when it is not ready."""
+    """Return the seconds until the node can be promoted, or None if it is not ready."""
     node_health = memory.health[seat.id]
     if node_health.ready_since is None:
         return None
@@ -332,7 +338,7 @@ def stable_in(
 def _remaining_voters(
     now: ClusterObservation, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> list[VoterCandidate]:
-    """Voters that are expected to go on voting."""
+    """Return the voters that are expected to remain voters."""
     return [
         seat
         for seat in now.seats
@@ -349,7 +355,7 @@ def _learners_wanted(
 
 
 def is_slow(seat: VoterCandidate, memory: AutopilotMemory, at: float, settings: AutopilotSettings) -> bool:
-    """A learner that is not ready after `learner_patience_s`."""
+    """Return whether a learner is still not ready after `learner_patience_s`."""
     node_health = memory.health[seat.id]
     since = node_health.learner_since
     return node_health.ready_since is None and since is not None and at - since >= settings.learner_patience_s
@@ -358,7 +364,7 @@ def is_slow(seat: VoterCandidate, memory: AutopilotMemory, at: float, settings: 
 def is_new_learner(
     seat: VoterCandidate, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> bool:
-    """It was just made one, or the leader is new: the link to it need not be up yet."""
+    """Return whether the learner, or the leader, is so new that they may not be connected yet."""
     since = memory.health[seat.id].learner_since
     return since is not None and at - since < settings.settle_s
 
@@ -366,7 +372,7 @@ def is_new_learner(
 def _promotable_learners(
     now: ClusterObservation, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> list[VoterCandidate]:
-    """Learners that may yet vote."""
+    """Return the learners that may still become voters."""
     return [
         seat
         for seat in now.seats
@@ -376,15 +382,15 @@ def _promotable_learners(
     ]
 
 
-# ---- what to do --------------------------------------------------------------------------------------------------
+# ---- decisions ---------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class _Plan:
-    """Where the voters are to get to."""
+    """The current and the target set of voters."""
 
     voters: tuple[VoterCandidate, ...]
-    target: tuple[str, ...]  # ids; () when nobody may vote
+    target: tuple[str, ...]  # node ids; empty if no node is eligible
     lost: frozenset[str]
 
 
@@ -396,7 +402,7 @@ def _plan(
     *,
     optimistic: bool,
 ) -> _Plan:
-    """`hopeful`: as if every living node that may vote were ready."""
+    """Choose the target voters. With `optimistic`, assume that every live, eligible node is ready."""
     health = memory.health
     voters = tuple(seat for seat in now.seats if seat.vote == "voter")
     staying = [seat for seat in voters if is_eligible_voter(seat)]
@@ -427,7 +433,7 @@ def _plan(
 def decide(
     now: ClusterObservation, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> AutopilotDecision:
-    """The one thing to do now, and what is next in words. `memory` is that of `observe` for the same `now`."""
+    """Return the next action, if any, with a description. `memory` must come from `observe` for the same `now`."""
     if not any(seat.id == now.leader_id and seat.member for seat in now.seats):
         return AutopilotDecision(None, "waits until the leader is recorded as a member")
     for action in _proposed_actions(now, memory, at, settings):
@@ -439,7 +445,7 @@ def decide(
 def _proposed_actions(
     now: ClusterObservation, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> Iterable[Action]:
-    """What could be done now, the most important first."""
+    """Yield the actions that are possible now, most important first."""
     plan = _plan(now, memory, at, settings, optimistic=False)
     yield from _hand_over(now, memory, plan)
     yield from _voter_changes(now, memory, at, settings, plan)
@@ -448,14 +454,14 @@ def _proposed_actions(
 
 
 def new_addresses(now: ClusterObservation) -> Iterable[Action]:
-    """For those that are no longer where the log's configuration says."""
+    """Yield an update for each node whose address differs from the one in the Raft configuration."""
     for seat in now.seats:
         if seat.vote != "none" and seat.member and seat.alive and seat.address not in ("", seat.log_address):
             yield Readdress(seat.id, seat.address)
 
 
 def _hand_over(now: ClusterObservation, memory: AutopilotMemory, plan: _Plan) -> Iterable[Action]:
-    """A leader that is to vote no more gives leadership away first."""
+    """Yield leadership transfers for a draining leader, which must step down before it gives up its vote."""
     leader = next(seat for seat in now.seats if seat.id == now.leader_id)
     if not leader.draining or not plan.target:
         return
@@ -472,7 +478,7 @@ def _voter_changes(
     spare = sorted(leaving, key=lambda seat: (not health[seat.id].working, seat.id), reverse=True)
     is_long_even = memory.even_since is not None and at - memory.even_since >= settings.even_after_s
     is_too_many = len(plan.voters) > settings.voters or is_long_even
-    if not plan.target:  # all drain: an odd number of them keep their votes
+    if not plan.target:  # all are draining, so an odd number remain voters
         if is_too_many:
             yield from (Remove(seat.id) for seat in spare if _safe(plan, memory, without=seat))
         return
@@ -500,7 +506,7 @@ def _voter_changes(
 def _safe(
     plan: _Plan, memory: AutopilotMemory, *, without: VoterCandidate | None = None, newcomer: bool = False
 ) -> bool:
-    """Rule 1 for the voters after the change; a newcomer is ready, so it works."""
+    """Return whether rule 1 holds after the change. A newly promoted node is ready, so it counts as working."""
     after = [seat for seat in plan.voters if seat is not without]
     working = sum(memory.health[seat.id].working for seat in after) + newcomer
     return working >= majority(len(after) + newcomer)
@@ -514,7 +520,7 @@ def _awaits_replacement(
     plan: _Plan,
     seat: VoterCandidate,
 ) -> bool:
-    """A draining voter that works may wait for its heir: until then the others are no worse off."""
+    """Return whether a draining voter should wait for its replacement. This is harmless while the voter works."""
     since = memory.health[seat.id].draining_since
     if since is None or at - since >= settings.drain_patience_s or len(plan.voters) > settings.voters:
         return False
@@ -546,7 +552,7 @@ def _learner_changes(
 def useless_learners(
     now: ClusterObservation, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> Iterable[Action]:
-    """Removes those that will never vote, and have no keys to erase."""
+    """Yield removals of the learners that will never vote and have no keys to erase."""
     useful = _promotable_learners(now, memory, at, settings)
     for seat in now.seats:
         is_linking = seat.has_keys and seat.member and is_new_learner(seat, memory, at, settings)
@@ -555,7 +561,7 @@ def useless_learners(
 
 
 def learners_for_keys(now: ClusterObservation, settings: AutopilotSettings) -> Iterable[Action]:
-    """Rule 6."""
+    """Yield the actions that make nodes with keys learners (rule 6)."""
     if sum(seat.vote == "learner" for seat in now.seats) < settings.learners_max - _SLOTS_FOR_REPLACEMENTS:
         yield from (
             Learn(seat.id, seat.address)
@@ -565,15 +571,14 @@ def learners_for_keys(now: ClusterObservation, settings: AutopilotSettings) -> I
 
 
 def _follows_erasures(seat: VoterCandidate) -> bool:
-    """Rule 6."""
+    """Return whether the node must follow the log to learn about key erasures (rule 6)."""
     return seat.has_keys and seat.member and seat.alive
 
 
-# ---- in words ----------------------------------------------------------------------------------------------------
+# ---- descriptions for operators ----------------------------------------------------------------------------
 
 
 def describe_action(action: Action, now: ClusterObservation, settings: AutopilotSettings) -> str:
-    """What `action` does."""
     voters = sum(seat.vote == "voter" for seat in now.seats)
     match action:
         case Promote(node_id):
@@ -592,7 +597,7 @@ def describe_action(action: Action, now: ClusterObservation, settings: Autopilot
 def _describe_waits(
     now: ClusterObservation, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> str:
-    """What is waited for; "" when the voters are as they should be."""
+    """Describe what the autopilot is waiting for, or return "" if the voters are at their target."""
     voters = [seat for seat in now.seats if seat.vote == "voter"]
     texts = [_describe_voter(seat, memory, at, settings) for seat in voters]
     if len([seat for seat in voters if is_eligible_voter(seat)]) < settings.voters or any(texts):
@@ -613,7 +618,7 @@ def _describe_waits(
 def describe_candidate(
     seat: VoterCandidate, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> str:
-    """What one node waits for; "" when nothing."""
+    """Describe what one node is waiting for, or return ""."""
     if seat.vote == "voter":
         return _describe_voter(seat, memory, at, settings)
     return _describe_learner(seat, memory, at, settings) if seat.vote == "learner" else ""

@@ -1,7 +1,8 @@
-"""What a leader does for the cluster unasked: who votes, the feature level, and when another should lead.
+"""The leader's control loop, which manages the voters, the cluster feature level and leadership transfers.
 
-`autopilot.py` decides who votes, as a pure function, and with regions `spreading.py`; here their decisions are carried
-out, one at a time, each after a look at what is so by then. Nothing is kept that another leader would need.
+The pure functions in `autopilot.py` and node/cluster/regions/region_autopilot.py make the decisions. This module
+carries them out one at a time, and observes the cluster again before each. It holds no state that the next leader would
+need.
 """
 
 from __future__ import annotations
@@ -39,16 +40,16 @@ from raft import errors as log_errors
 log = logging.getLogger(__name__)
 
 ACTIONS_PER_CHECK_MAX: Final = 16
-"""Each action is followed by another look at once: two promotions follow each other as fast as the log takes them."""
+"""The maximum number of consecutive actions. They run without a pause, as fast as Raft accepts them."""
 IDLE_INTERVALS: Final = 5
-"""One in so many looks is taken while the log rests and nothing is left to do: all its members answer then."""
+"""The intervals between checks while Raft is idle and nothing is pending. All Raft members are responsive then."""
 WITNESS_POLL_S: Final = 0.01
-"""Between two looks of an elected witness for a voter that has its entries: nothing is decided meanwhile."""
+"""The interval at which an elected witness looks for a caught-up voter. The cluster is stalled until it finds one."""
 _NOTHING_TO_DO: Final = AutopilotDecision(None, "")
 
 
 class MembershipController:
-    """On every node that may lead; elsewhere it has nothing to do."""
+    """Runs the autopilot and carries out its actions while this node leads."""
 
     def __init__(
         self,
@@ -61,10 +62,10 @@ class MembershipController:
     ) -> None:
         self._region_planner = region_planner
         self._waits = region_autopilot.PlacementTimers()
-        self._spread: ClusterObservation | None = None  # at the last look, if it showed regions
-        self._term = 0  # of what is remembered about regions
+        self._spread: ClusterObservation | None = None  # the last observation, if it had regions
+        self._term = 0  # the term to which the region state belongs
         self.plans: tuple[str, ...] = ()
-        """What waits for a quiet time, in words."""
+        """Descriptions of the changes that wait for the cluster to be stable."""
         self._coordinator = coordinator
         self._observer = observer
         self._settings = settings
@@ -73,22 +74,22 @@ class MembershipController:
         self._memory = AutopilotMemory()
         self._wake = asyncio.Event()
         self._is_poked = False
-        self._successors: list[str] = []  # at the last look, while the disk is full
+        self._successors: list[str] = []  # from the last check, while the disk is full
         self._full_since: float | None = None
         self._stepped_down_at = float("-inf")
         self.last_decision = _NOTHING_TO_DO
 
     def attach_log(self, log: RaftControl) -> None:
-        """The log is open: from now on this node may lead."""
+        """Attach the opened Raft log, after which this node can lead."""
         self._log = log
 
     def poke(self) -> None:
-        """Something has changed that the autopilot may want to see before the second is over."""
+        """Trigger a check now instead of at the next interval."""
         self._is_poked = True
         self._wake.set()
 
     def leads(self) -> bool:
-        """Does this node lead, with a state that has caught up?"""
+        """Return whether this node leads and its state has caught up."""
         return (
             self._log is not None
             and self._log.is_leader
@@ -97,14 +98,16 @@ class MembershipController:
         )
 
     def is_full(self) -> bool:
-        """Can this node's disk take nothing more, for the log or for the stores?"""
+        """Return whether this node's disk is too full for the log or the stores."""
         log_full = self._log is not None and self._log.status().storage_full
         return log_full or (self._coordinator is not None and self._coordinator.storage_problem is not None)
 
     def relief_s(self) -> float | None:
-        """In how many seconds a voter with room leads instead, should this node's disk be full. None: not soon."""
+        """Return the seconds until a voter with free space takes over from this full node, or None if none
+        will soon.
+        """
         now, full_since = self._clock(), self._full_since
-        if full_since is None:  # news: it is looked at now, and each second from here on
+        if full_since is None:  # newly full: check now, and then every second
             self.poke()
             full_since, self._successors = now, self._observer.successors(self.observe_now())
         if not self._successors or now < self._stepped_down_at + self._settings.full_pause_s:
@@ -113,12 +116,14 @@ class MembershipController:
         return patience_s + self._settings.autopilot.interval_s
 
     def observe_now(self) -> AutopilotMemory:
-        """What is so now, without keeping it."""
+        """Return the autopilot's memory updated with a fresh observation, without storing it."""
         return observe(self._observer.cluster_now(), self._memory, self._clock(), self._settings.autopilot)
 
     async def step_down(self, timeout_s: float) -> bool:
-        """Before this node stops: hand leadership to a voter that works. True when it does not lead any more. Never
-        raises: a stop goes on without."""
+        """Transfer leadership to a working voter before shutdown, and return whether this node no longer leads.
+
+        This never raises, because the shutdown continues either way.
+        """
         deadline = self._clock() + timeout_s
         tried: set[str] = set()
         while self._log is not None and self._log.is_leader:
@@ -146,7 +151,7 @@ class MembershipController:
         return True
 
     async def run(self) -> None:
-        """Until cancelled: look every `interval_s`, less often at rest, and act while this node leads."""
+        """Check every `interval_s`, or less often when idle, and act while this node leads. Runs until cancelled."""
         while True:
             self._is_poked = False
             if self.leads():
@@ -172,11 +177,11 @@ class MembershipController:
             await until_beat(self._settings.autopilot.interval_s, unless=self._wake)
             if self._log is None or not self._log.rests or self.last_decision != _NOTHING_TO_DO:
                 return
-            if self._full_since is not None or self.is_full():  # a log rests when it can take nothing, too
+            if self._full_since is not None or self.is_full():  # a full log also appears idle
                 return
 
     async def _reconcile(self) -> None:
-        """Look and act until there is nothing to do at once."""
+        """Check and act repeatedly, until no action is due."""
         for _ in range(ACTIONS_PER_CHECK_MAX):
             if not self.leads():
                 return
@@ -205,12 +210,12 @@ class MembershipController:
         self.last_decision = decision
 
     def _note_alone(self, at: float) -> None:
-        """The first node of another region may be about to join."""
+        """Record that this is the only voter, because the first node of another region may be about to join."""
         self._begin_term()
         self._waits = region_autopilot.PlacementTimers(alone_at=at)
 
     def _begin_term(self) -> None:
-        """Quiet times count from this leader's election."""
+        """Reset the region state in a new term, so that delays count from this leader's election."""
         assert self._log is not None
         assert self._region_planner is not None
         if (term := self._log.status().term) != self._term:
@@ -219,15 +224,17 @@ class MembershipController:
 
     async def _update_regions(self, now: ClusterObservation) -> None:
         assert self._region_planner is not None
-        with contextlib.suppress(TimeoutError):  # the next look tries again
+        with contextlib.suppress(TimeoutError):  # retried at the next check
             async with asyncio.timeout(self._settings.action_timeout_s):
                 if self.leads():
                     await self._region_planner.update_home(now, self._memory)
                     await self._region_planner.measure(now)
 
     async def _step_down_as_witness(self) -> None:
-        """It was elected because it alone had the newest entries. It takes no office, so nothing is decided until
-        another leads."""
+        """Transfer leadership away from this witness, which was elected because only it had the latest entries.
+
+        A witness never acts as leader, so the cluster makes no progress until the transfer.
+        """
         tried: Counter[str] = Counter()
         while self._log is not None and self._log.is_leader:
             now = self._observer.cluster_now()
@@ -245,7 +252,7 @@ class MembershipController:
         self._memory, self.last_decision = AutopilotMemory(), _NOTHING_TO_DO
 
     async def _act(self, action: Action) -> bool:
-        """Carry out one decision. False: it did not come about; the next look says what then."""
+        """Carry out one action, and return whether it succeeded. The next check handles a failure."""
         assert self._log is not None
         log_fields = {
             "action": type(action).__name__,
@@ -274,7 +281,7 @@ class MembershipController:
         return True
 
     async def _raise_level(self) -> None:
-        """Once every member speaks a higher feature level, it is the cluster's."""
+        """Raise the cluster feature level once every member supports a higher one."""
         assert self._coordinator is not None
         try:
             if await self._coordinator.raise_level():
@@ -283,14 +290,14 @@ class MembershipController:
                     "the feature level is raised",
                     extra={"event": "cluster.level_raised", "feature_level": level},
                 )
-        except ThaiyyalError as error:  # a member came meanwhile, or this node does not lead any more
+        except ThaiyyalError as error:  # a member has just joined, or this node no longer leads
             log.info(
                 "the feature level is not raised now",
                 extra={"event": "cluster.level_kept", "reason": error.message},
             )
 
     async def _step_down_when_full(self) -> None:
-        """A leader without room on its disk refuses every start; a voter with room would not."""
+        """Transfer leadership to a voter with free space, because a leader with a full disk rejects every start."""
         at = self._clock()
         if not self.leads() or not self.is_full():
             self._full_since = None

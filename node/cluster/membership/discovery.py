@@ -1,8 +1,7 @@
-"""Who is out there: gossip under the node, and what follows from it for the links.
+"""Discovers the other nodes through gossip, and updates the peer connections to match.
 
-Gossip finds members and their addresses; this file puts the addresses into the mesh, keeps the links up that work needs
-(workers with voters, voters with each other), and remembers addresses over restarts, so that a cluster that was
-stopped as a whole finds itself again without `--join`.
+This module passes discovered addresses to the mesh, and maintains the connections that work needs: worker to voter, and
+voter to voter. It also stores the addresses, so that a fully stopped cluster can restart without `--join`.
 """
 
 from __future__ import annotations
@@ -37,12 +36,12 @@ _STATES: Final[dict[State, GossipState]] = {
 }
 _SEEDS_SHOWN: Final = 5
 ADDRESSES_MAX: Final = 32
-"""Remembered over restarts: enough to find a living one, small enough to be written at each change."""
+"""The number of stored addresses. It is enough to find a live node, and few enough to rewrite on every change."""
 
 
 @dataclass(frozen=True, slots=True)
 class DiscoveredPeer:
-    """Another node as gossip tells it."""
+    """Another node, as gossip reports it."""
 
     id: str
     address: str  # host:port of its cluster port
@@ -51,7 +50,9 @@ class DiscoveredPeer:
 
 
 class PeerDiscovery:
-    """Owner of the gossip member of this node. `run` in a task of the owner; `started` is set when it is bound."""
+    """Runs this node's gossip member. The owner calls `run` in a task, and `started` completes once the
+    port is bound.
+    """
 
     def __init__(
         self,
@@ -67,16 +68,16 @@ class PeerDiscovery:
         streams: Streams,
         addresses_file: Path,
     ) -> None:
-        """`remembered`: the file of addresses. Raises gossip's SettingsInvalid, MetaTooLarge."""
+        """Create the gossip member. Raises gossip's `SettingsInvalid` or `MetaTooLarge`."""
         self._node_id = node_id
         self._mesh = mesh
         self._addresses_file = addresses_file
         self._is_voter = "voter" in meta.roles
         self._meta = meta
         self._seeds = tuple(seeds)
-        self._addresses = read_addresses(addresses_file)  # newest last; the dead may come back
+        self._addresses = read_addresses(addresses_file)  # newest last; includes dead nodes, which may return
         known = [address for address in self._addresses if address not in seeds]
-        self._known: dict[str, str] = {}  # id -> address, of all that live
+        self._known: dict[str, str] = {}  # id -> address of each live node
         self._keyring = Keyring(gossip_keys)
         self._gossip = Gossip(
             node_id=node_id,
@@ -95,18 +96,18 @@ class PeerDiscovery:
         )
         for cls in (TrafficClass.RAFT, TrafficClass.TASK):
             mesh.handle(cls, on_down=self._link_down)
-        for cls in (TrafficClass.RAFT, TrafficClass.API):  # these are dialled whatever gossip believes
+        for cls in (TrafficClass.RAFT, TrafficClass.API):  # these are dialled regardless of the gossip state
             mesh.handle(cls, on_up=self._gossip.on_reconnected)
         self._running = False
         self._listeners: list[Callable[[DiscoveredPeer], None]] = []
         self.started = asyncio.get_running_loop().create_future()
 
     def add_listener(self, listener: Callable[[DiscoveredPeer], None]) -> None:
-        """Called after each change of a neighbour; it must not block."""
+        """Register a callback for changes of a peer. It must not block."""
         self._listeners.append(listener)
 
     async def run(self) -> None:
-        """Gossip until cancelled. Raises what ended it: OSError (the port), IdConflict."""
+        """Run gossip until cancelled. Raises `OSError` for port errors, or `IdConflict`."""
         try:
             async with self._gossip:
                 self._running = True
@@ -125,20 +126,20 @@ class PeerDiscovery:
             raise
 
     async def leave(self, timeout_s: float) -> None:
-        """Tell the others that we go, so that nobody has to find out."""
+        """Announce this node's departure, so that the others need not detect it as a failure."""
         if self._running:
             await self._gossip.leave(timeout_s)
 
-    # ---- what is known ----------------------------------------------------------------------------------------
+    # ---- known peers ---------------------------------------------------------------------------------------
 
     @property
     def address(self) -> str:
-        """Where others reach us: host:port."""
+        """The host:port at which other nodes reach this one."""
         return str(self._gossip.address)
 
     @property
     def join_error(self) -> str:
-        """Why no other node was found, and what to do; "" when one was."""
+        """An explanation, with advice, of why no other node was found, or "" if one was."""
         status = self._gossip.status()
         if not status.join_error:
             return ""
@@ -150,7 +151,7 @@ class PeerDiscovery:
 
     @property
     def last_error(self) -> str:
-        """Of the search for others; "" when one was found."""
+        """The last error from searching for other nodes, or "" if one was found."""
         return self._gossip.status().join_error
 
     def set_meta(self, meta: NodeMeta) -> None:
@@ -160,50 +161,50 @@ class PeerDiscovery:
             self._gossip.set_meta(encode_meta(meta))
 
     def set_gossip_keys(self, keys: Sequence[bytes]) -> None:
-        """Seal with the first from now on, and open what is sealed with any of them."""
+        """Encrypt with the first key from now on, and decrypt with any of them."""
         self._keyring.replace(keys)
 
     def exclude(self, node_id: str) -> None:
-        """It was removed from the cluster: what it says, and what is said of it, counts no more."""
+        """Ignore all gossip from and about a node that was removed from the cluster."""
         self._gossip.exclude(node_id)
 
     def restrict_to(self, node_ids: Collection[str] | None) -> None:
-        """Gossip with these only; None: with all again."""
+        """Restrict gossip to these nodes, or lift the restriction with None."""
         if self._running:
             self._gossip.keep_among(node_ids)
 
     def known_addresses(self) -> list[str]:
-        """Cluster ports of other nodes, of now and of earlier runs."""
+        """Return the cluster ports of other nodes, from this run and earlier ones."""
         return list(dict.fromkeys((*self._known.values(), *self._addresses, *self._seeds)))
 
     def get(self, node_id: str) -> DiscoveredPeer | None:
-        """One node; None if nothing was ever heard of it."""
+        """Return a node, or None if gossip does not know it."""
         if not self._running:
             return None
         row = self._gossip.get(node_id)
         return None if row is None else _neighbour(row)
 
     def state_of(self, node_id: str) -> GossipState:
-        """What gossip believes of a node."""
+        """Return a node's gossip state."""
         found = self.get(node_id)
         return "unknown" if found is None else found.state
 
     def is_alive(self, node_id: str) -> bool:
-        """Alive, or not yet given up."""
+        """Return whether the node is alive or only suspected."""
         return self.state_of(node_id) in ("alive", "suspect")
 
     def round_trip_s(self, node_id: str) -> float | None:
-        """As the probes have measured it; only of nodes in other regions."""
+        """Return the round-trip time that probes measured. It is available only for nodes in other regions."""
         return self._gossip.round_trip_s(node_id)
 
     def live(self) -> list[DiscoveredPeer]:
-        """Everybody who lives, this node included."""
+        """Return all live nodes, including this one."""
         if not self._running:
             return []
         return [_neighbour(row) for row in self._gossip.live_members()]
 
     def figures(self) -> dict[str, Any]:
-        """For the metrics: members by state, and how probes went."""
+        """Return member counts by state and probe statistics, for the metrics."""
         if not self._running:
             return {}
         members = dict.fromkeys(_STATES.values(), 0)
@@ -218,7 +219,7 @@ class PeerDiscovery:
             "refutations": totals.refutations,
         }
 
-    # ---- what follows -----------------------------------------------------------------------------------------
+    # ---- event handling ------------------------------------------------------------------------------------
 
     def _on_event(self, event: MemberEvent) -> None:
         neighbour = _neighbour(event.member)
@@ -236,17 +237,20 @@ class PeerDiscovery:
             self._mesh.want(neighbour.id, TrafficClass.TASK, False)
             self._mesh.want(neighbour.id, TrafficClass.API, False)
             if "voter" not in neighbour.meta.roles:
-                self._mesh.forget(neighbour.id)  # workers come and go, each under an id of its own
+                self._mesh.forget(neighbour.id)  # workers are often replaced, each with a new id
         for listener in self._listeners:
             listener(neighbour)
 
     def _link_down(self, peer: str, reason: str) -> None:
-        """Each node has a link to each voter: a death is looked into at once, also while gossip rests."""
+        """Make gossip check the peer immediately.
+
+        Every node is connected to every voter, so this detects failures quickly even while gossip is idle.
+        """
         if self._running:
             self._gossip.probe_soon(peer)
 
     def _remember(self, address: str) -> None:
-        """A lost write costs no more than a `--join`."""
+        """Store an address, on a best-effort basis. At worst, a lost write makes a restart need `--join`."""
         others = [known for known in self._addresses if known != address]
         self._addresses = [*others[1 - ADDRESSES_MAX :], address]
         temporary = self._addresses_file.with_suffix(".tmp")
@@ -268,7 +272,7 @@ def _meta_of(encoded: bytes) -> NodeMeta:
     try:
         return decode_meta(encoded)
     except MalformedGossipMessage:
-        return NodeMeta()  # of a version that describes itself otherwise
+        return NodeMeta()  # from a version with another metadata format
 
 
 def _region_of(meta: bytes) -> str:
@@ -276,7 +280,7 @@ def _region_of(meta: bytes) -> str:
 
 
 def read_addresses(path: Path) -> list[str]:
-    """What `Neighbours` remembered at earlier runs; [] when there is nothing to be read."""
+    """Return the addresses that earlier runs stored, or [] if they cannot be read."""
     try:
         found = json.loads(path.read_text())
     except (OSError, ValueError):

@@ -1,7 +1,7 @@
-"""What each node with a log tells the leader of itself each second, as nobody else can know it.
+"""The status report that each node with a Raft log sends to the leader every second.
 
-Whoever may get a vote needs all of history, and only the node itself knows whether it has. Facts that are older than
-`facts_age_max_s` count as unknown: the node is then not ready for a vote, and nothing else follows from it.
+A voter needs the complete history, and only the node itself knows whether it has that. Facts older than
+`FACTS_AGE_MAX_S` count as unknown. The only consequence is that the node is not ready for promotion.
 """
 
 from __future__ import annotations
@@ -22,28 +22,30 @@ log = logging.getLogger(__name__)
 METHOD: Final = "node.facts"
 INTERVAL_S: Final = 1.0
 FACTS_AGE_MAX_S: Final = 5.0
-"""Four may be lost."""
+"""The age at which a report expires. It allows for four lost reports."""
 FACTS_MAX: Final = 1_000
-"""Nodes with a log are few; more tell us nothing."""
+"""The maximum number of nodes whose reports are stored. Real clusters have far fewer nodes with a log."""
 
 
 class NodeFacts(Struct, frozen=True, kw_only=True):
-    """A moment of one node, in its own words. Unknown fields are ignored, new ones get defaults."""
+    """A node's report of its own status. Unknown fields are ignored, and new fields need defaults."""
 
     version: str = ""
     applied_index: int = 0
     history_complete: bool = False
     storage_full: bool = False
     wall: float = 0.0
-    """Unix seconds on its own clock. 0.0: an older release, which tells none."""
+    """The Unix time on the node's clock, or 0.0 from an older release that does not report it."""
     has_keys: bool = False
-    """Its copy of the state has keys of marked data."""
+    """Whether the node's replica holds keys for classified data."""
     value_awaited_s: float | UnsetType = UNSET
-    """Complete or not, it has lacked a big value for so long. Told only in a cluster of several regions."""
+    """How long the node has been missing a payload, even if it counts as complete. Sent only in
+    multi-region clusters.
+    """
 
 
 class UnaryRpc(Protocol):
-    """What is needed of `node.links.calls.Calls`."""
+    """The non-streaming methods of `node.peers.rpc.PeerRpc`."""
 
     async def call(self, peer: str, method: str, payload: bytes, *, timeout_s: float | None) -> bytes: ...
 
@@ -55,23 +57,23 @@ _decode: Final = msgspec.msgpack.Decoder(NodeFacts).decode
 
 
 class NodeFactsRegistry:
-    """What the others have told this node: of use while it leads. Times are monotonic."""
+    """Stores the latest report of each other node, for use while this node leads. Times are monotonic."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._known: dict[str, tuple[float, NodeFacts]] = {}
 
     def get(self, node_id: str) -> NodeFacts | None:
-        """What `node_id` said last, if that is not too old."""
+        """Return the node's latest report, unless it has expired."""
         at, facts = self.last(node_id)
         return facts if facts is not None and self._clock() - at <= FACTS_AGE_MAX_S else None
 
     def last(self, node_id: str) -> tuple[float, NodeFacts | None]:
-        """When `node_id` spoke last, and what it said, however old."""
+        """Return the arrival time and content of the node's latest report, however old it is."""
         return self._known.get(node_id, (0.0, None))
 
     async def handle_report(self, sender: str, payload: bytes) -> bytes:
-        """Handler of METHOD. Raises RequestInvalid for what is no NodeFacts."""
+        """Store a report that was sent to `METHOD`. Raises `RequestInvalid` if it cannot be decoded."""
         try:
             facts = _decode(payload)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -89,7 +91,7 @@ class NodeFactsRegistry:
 async def report_facts(
     node_id: str, calls: UnaryRpc, watch: LeaderWatch, facts: Callable[[], NodeFacts], *, interval_s: float
 ) -> None:
-    """Tell the leader, until cancelled. What cannot be told now is told in a second."""
+    """Report to the leader every `interval_s` until cancelled. A failed report is superseded by the next one."""
     while True:
         leader = watch.leader_id
         if leader is not None and leader != node_id:

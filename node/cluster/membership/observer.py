@@ -1,6 +1,6 @@
-"""What a node sees of the cluster: members, log, gossip, links and facts put together. Changes nothing.
+"""Builds read-only views of the cluster from members, Raft, gossip, peer connections and node facts.
 
-On the leader it is the whole picture; elsewhere what the own replica and gossip tell.
+The leader sees the whole picture. Other nodes see only what their replica and gossip provide.
 """
 
 from __future__ import annotations
@@ -42,15 +42,15 @@ from node.sites import MAY_BE_CUT_OFF, NO_SITE, site_of
 from raft.machine import RaftStatus
 
 ELECTION_S: Final = 10.0
-"""An election takes some seconds; a cluster that sees a majority of its voters and has no leader for longer is ill."""
+"""The time allowed for an election. Having a visible majority but no leader for longer is reported as a fault."""
 JOINING_S: Final = 60.0
-"""So long after its admission a node that has not reported is on its way, not lost."""
+"""The time after its admission during which a node that has not reported counts as joining, not down."""
 CLOCK_SKEW_S: Final = 2.0
-"""A word of a busy node may be a second late; clocks that somebody sets are closer."""
+"""The clock skew above which a warning is shown. A busy node's report can be a second late."""
 
 
 class ClusterObserver:
-    """Reads; owns nothing."""
+    """Reads the state of other components and builds views for the autopilot and for operators."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class ClusterObserver:
         settings: AutopilotSettings,
         region_planner: RegionPlanner | None,
     ) -> None:
-        """`coordinator`, `siting`: None on nodes without a log."""
+        """Create the observer. `coordinator` and `region_planner` are None on nodes without a log."""
         self._region_planner = region_planner
         self._node_id = node_id
         self._cluster_id = cluster_id
@@ -84,7 +84,7 @@ class ClusterObserver:
         self._log: RaftControl | None = None
 
     def attach_log(self, log: RaftControl) -> None:
-        """The log is open."""
+        """Attach the opened Raft log."""
         self._log = log
 
     def _read(self) -> tuple[MembershipStore, RaftStatus]:
@@ -95,7 +95,7 @@ class ClusterObserver:
     # ---- for the autopilot ------------------------------------------------------------------------------------
 
     def cluster_now(self) -> ClusterObservation:
-        """The autopilot's picture, this node being the leader."""
+        """Return the autopilot's input. This node must be the leader."""
         coordinator, status = self._read()
         members = {member.id: member for member in coordinator.members()}
         seats = {
@@ -144,7 +144,7 @@ class ClusterObserver:
         return drill is not None and drill.region == region
 
     def regions_now(self, now: ClusterObservation) -> leader_placement.RegionObservation | None:
-        """None: all that may vote are alike."""
+        """Return the region observation, or None if placement does not matter in this cluster."""
         return (
             self._region_planner.regions_now(now)
             if self._region_planner is not None and leader_placement.has_regions(now)
@@ -152,7 +152,7 @@ class ClusterObserver:
         )
 
     def successors(self, memory: AutopilotMemory) -> list[str]:
-        """Voters that could lead now, the best first."""
+        """Return the ids of the voters that could lead now, best first."""
         _, status = self._read()
         now = self.cluster_now()
         if (regions := self.regions_now(now)) is not None:
@@ -177,10 +177,10 @@ class ClusterObserver:
         facts = self._facts_registry.get(node_id)
         return facts is not None and facts.storage_full
 
-    # ---- for people -------------------------------------------------------------------------------------------
+    # ---- for operators -------------------------------------------------------------------------------------
 
     def view(self, memory: AutopilotMemory, next_step: str, at: float) -> ClusterView:
-        """The cluster, on its leader."""
+        """Return the leader's summary of the cluster."""
         now = self.cluster_now()
         view = self._view(
             voters_live=working_voters(now, memory),
@@ -192,7 +192,7 @@ class ClusterObserver:
         return replace(view, voters_wanted=region_autopilot.voters_wanted(now, memory, at, self._settings))
 
     def view_without_leader(self, leaderless_s: float) -> ClusterView:
-        """What this node sees while nobody leads, for `leaderless_s` now."""
+        """Return this node's summary of a cluster that has had no leader for `leaderless_s`."""
         _, status = self._read()
         seen = [node_id for node_id in status.voters if self._local_status(node_id) == "up"]
         needed = majority(len(status.voters)) if status.voters else 1
@@ -217,7 +217,7 @@ class ClusterObserver:
         )
 
     def _recovery_advice(self, missing: str) -> str:
-        """To a majority. With regions the others may well have one."""
+        """Explain how to regain a quorum. In a multi-region cluster, the other regions may still have one."""
         coordinator, _ = self._read()
         regions = {member.id: site_of(member.labels).region for member in coordinator.members()}
         here = regions.get(self._node_id, "")
@@ -264,7 +264,7 @@ class ClusterObserver:
         )
 
     def members(self, memory: AutopilotMemory, at: float) -> list[MemberView]:
-        """Every member, on the leader."""
+        """Return the leader's view of every member."""
         coordinator, status = self._read()
         rtts = self._round_trips()
         cluster_time = float(coordinator.stats()["cluster_time"])
@@ -300,7 +300,7 @@ class ClusterObserver:
         return found
 
     def members_without_leader(self) -> list[MemberView]:
-        """What this node sees of every member while nobody leads."""
+        """Return this node's view of every member while there is no leader."""
         coordinator, status = self._read()
         rtts = self._round_trips()
         found = []
@@ -319,7 +319,7 @@ class ClusterObserver:
         return found
 
     def _local_status(self, node_id: str) -> MemberStatus:
-        """Of this node's own links and gossip: of use while nobody leads."""
+        """Return a node's status from this node's own connections and gossip, for use without a leader."""
         if node_id == self._node_id:
             return "up"
         state = self._gossip.state_of(node_id)
@@ -397,7 +397,7 @@ class ClusterObserver:
         )
 
     def _member_status(self, member: ClusterMember, cluster_time: float) -> MemberStatus:
-        """The leader's own sight of the task link."""
+        """Return a member's status from the leader's task connection to it."""
         seen = "up" if member.up else "down"
         if self._workers is not None and self._log is not None and self._log.is_leader:
             seen = self._workers.status_of(member.id)
@@ -412,7 +412,7 @@ class ClusterObserver:
         return "deaf" if seen == "deaf" else "down"
 
     def _round_trips(self) -> dict[str, float]:
-        """The best of each peer's links, in seconds."""
+        """Return the lowest round-trip time to each peer, in seconds."""
         found: dict[str, float] = {}
         for link in self._mesh.links():
             if link.up and link.rtt_s is not None:

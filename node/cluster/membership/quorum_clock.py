@@ -1,10 +1,11 @@
-"""What the voters' clocks show together: dates go by it, so that one wrong clock starts nothing early.
+"""Combines the voters' clocks, so that one wrong clock cannot make scheduled work start early.
 
-A moment has come when a majority of the voters' clocks show it: their median; of an even number the lower of the two in
-the middle. A clock that nobody has told of has not shown it. So a new leader lets no date come until it has heard of a
-majority, which takes a second: each voter tells its wall time with its facts (facts.py).
+A time is reached when a majority of the voters' clocks show it. That is their median, or the lower middle value of an
+even number. An unreported clock counts as not having reached it. A new leader therefore lets nothing become due until a
+majority has reported, which takes about a second (`facts.py`).
 
-What was told goes on with the time that passes here, sleeps included: a step of the own clock moves nobody else's.
+Reported times are advanced by the local elapsed time, including suspend, so a jump of the local clock does not affect
+the others.
 """
 
 from __future__ import annotations
@@ -20,25 +21,31 @@ from node.coordinator.clock import Clock
 log = logging.getLogger(__name__)
 
 CLOCKS_WAIT_S: Final = 10.0
-"""Ten words of each voter. Whoever leads reaches a majority, but the log has links of its own: those for calls may be
-down, or a voter too busy to tell anything. Dates do not wait for that for ever."""
+"""The longest wait for a majority of the clocks, equal to ten reports.
+
+A leader always reaches a majority over Raft, but the separate RPC connections may be down, or a voter may be too busy
+to report.
+"""
 CLOCK_AGE_MAX_S: Final = 3600.0
-"""So long the clock of a voter that is away counts: two drift apart by less than half a second meanwhile."""
+"""How long an absent voter's clock still counts. Two clocks drift apart by less than half a second in this time."""
 BACKWARD_TOLERANCE_S: Final = 2.0
-"""Words that a busy leader takes late make all others' clocks look slow for a second. What has just come must not be
-still to come then."""
+"""The largest backward step during which the clock stands still instead.
+
+A busy leader processes reports late, which makes the other clocks look slow for a second. A time that was reached must
+stay reached.
+"""
 NEVER: Final = float("-inf")
 
 
 def majority_time(clocks: Iterable[float], voters: int) -> float:
-    """The latest moment that a majority of so many voters' clocks show. -inf: `clocks` has too few of them."""
+    """Return the latest time that a majority of `voters` clocks have reached, or -inf if too few are known."""
     latest_first = sorted(clocks, reverse=True)
     needed = majority(voters)
     return latest_first[needed - 1] if len(latest_first) >= needed else NEVER
 
 
 class QuorumClock:
-    """Of use while this node leads."""
+    """The calendar time on which a majority of the voters agree. Meaningful only on the leader."""
 
     def __init__(
         self,
@@ -47,7 +54,7 @@ class QuorumClock:
         facts_registry: NodeFactsRegistry,
         voters: Callable[[], Collection[str]],
     ) -> None:
-        """`book`: goes by the monotonic time of `clock`."""
+        """Create the clock. `facts_registry` must use the monotonic time of `clock`."""
         self._node_id = node_id
         self._clock = clock
         self._facts_registry = facts_registry
@@ -58,17 +65,18 @@ class QuorumClock:
         self._has_warned = False
 
     def reset(self) -> None:
-        """Another term: what was told before may have been set right since, and does not count."""
+        """Ignore earlier reports in a new term, because the clocks may have been corrected since."""
         self._since = self._clock.monotonic()
         self._latest = NEVER
         self._lacking_since = None
         self._has_warned = False
 
     def now(self) -> float:
-        """Unix seconds that dates go by; -inf: none comes yet. Stands still rather than go back by up to STANDS_S.
+        """Return the agreed Unix time, or -inf while waiting for reports.
 
-        When the clocks of a majority are not to be known, for older releases tell none or CLOCKS_WAIT_S are over, it
-        is the earliest that is known: with no other, the own.
+        The time stands still instead of going back by up to `BACKWARD_TOLERANCE_S`. If no majority can be known,
+        because older releases report no clock or `CLOCKS_WAIT_S` has passed, the earliest known clock is used. That may
+        be this node's own.
         """
         voters = self._voters() or (self._node_id,)
         known, not_reporting = self._estimate_clocks(voters)
@@ -83,7 +91,7 @@ class QuorumClock:
         return min(known.values(), default=self._clock.wall())
 
     def ahead_s(self, node_id: str) -> float | None:
-        """How far a node's clock is ahead of what dates go by; None when either is not known."""
+        """Return how far a node's clock is ahead of the agreed time, or None if either is unknown."""
         wall = self._estimate_clocks([node_id])[0].get(node_id)
         if wall is None:
             return None
@@ -92,7 +100,7 @@ class QuorumClock:
         return wall - now if now > NEVER else None
 
     def _estimate_clocks(self, node_ids: Collection[str]) -> tuple[dict[str, float], int]:
-        """What the clocks of these show now, as far as it is known; and how many of them never tell theirs."""
+        """Return the estimated current time of each known clock, and the number of nodes that never report one."""
         now = self._clock.monotonic()
         known: dict[str, float] = {}
         not_reporting = 0
@@ -109,7 +117,7 @@ class QuorumClock:
         return known, not_reporting
 
     def _has_waited(self, known: Collection[str], voters: Collection[str]) -> bool:
-        """Is it in vain to wait for more?"""
+        """Return whether the wait for more reports has timed out."""
         now = self._clock.monotonic()
         if self._lacking_since is None:
             self._lacking_since = now

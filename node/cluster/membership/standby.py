@@ -1,8 +1,11 @@
-"""Whether the log still comes to a node that may vote. A standby's replica is empty, or as old as its last vote.
+"""Detects whether a node that is eligible to vote is a standby, which receives no Raft log.
 
-A node that is taken out of the log's members is not told so: its own log goes on naming it. It sees it by this, that a
-leader answers its heartbeats and sends it nothing of the log. Without any leader the last finding stands, so a voter
-that is cut off goes on by its replica, and a standby does not begin to.
+A standby's replica is empty, or dates from when it last voted. A node is not notified when it is removed from the Raft
+configuration, so its own log still lists it. It notices because a leader acknowledges its heartbeats but sends it no
+Raft messages.
+
+Without a leader, the last result remains in effect. A partitioned voter keeps using its replica, and a standby does not
+start to.
 """
 
 from __future__ import annotations
@@ -12,23 +15,23 @@ from math import inf
 from typing import Final
 
 NO_REPLICATION_S: Final = 3.0
-"""Several heartbeats of a log that rests."""
+"""The time without Raft messages after which a node is a standby. It spans several heartbeats of an idle log."""
 
 
 class StandbyDetector:
-    """Of one node with a replica. Pure."""
+    """Decides whether a node with a replica is a standby. It does no I/O."""
 
     def __init__(self) -> None:
         self.is_in_configuration = False
-        """As a voter or a learner, by the log here."""
+        """Whether the local Raft configuration lists this node as a voter or learner."""
         self.unheard_s: Callable[[], float] = lambda: inf
-        """Since a leader has spoken to the log here, or this node has led."""
+        """The seconds since this node last received a Raft message from a leader, or was the leader."""
         self.unconfirmed_s: Callable[[], float] = lambda: inf
-        """Since the last heartbeat was sent that a leader has answered."""
+        """The seconds since this node sent the last heartbeat that a leader acknowledged."""
         self.leads = False
 
     def is_standby(self) -> bool:
-        """Then nothing is to be decided by its replica."""
+        """Return whether the node is a standby, whose replica must not be used for decisions."""
         if self.leads:
             return False
         return not self.is_in_configuration or self.unheard_s() > self.unconfirmed_s() + NO_REPLICATION_S

@@ -1,4 +1,8 @@
-"""Values too big for the log, between nodes: cut out of requests, kept as chunks on the voters' disks, filled in again.
+"""Payloads: values that are too large for the Raft log, and are stored as chunks on the voters' disks.
 
-`service.py` is the store of one node and what it does with the others; `engine.py` is the engine as the API sees it.
+Start with `service.py`, which stores and replicates them, and `engine.py`, which moves values between API requests and
+payloads. `pool.py` does the same for tasks.
+
+`value_crypto.py`, `input_classifier.py` and `masking.py` encrypt, decrypt and mask values on the API node.
+`placement.py` and `relay.py` handle multiple regions.
 """

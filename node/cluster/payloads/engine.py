@@ -1,7 +1,8 @@
-"""The engine as the API sees it: big inputs and signals are cut out of requests, what readers see is filled in.
+"""The engine that the API uses. It moves large inputs and signals into payloads, and inlines them for readers.
 
-A client may name what it has uploaded by `{"$payload": "<hex>"}` anywhere in its inputs or a signal. In answers a value
-of more than `results_inline_max` in total stays such a name, with its size: it is fetched by GET /v1/payloads/…
+A client can reference an upload as `{"$payload": "<hex>"}` anywhere in its inputs or a signal. Values that do not fit
+into a response's `RESULTS_INLINE_MAX` are returned in the same form, with their size. The client fetches them with GET
+/v1/payloads/…
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ from node.values.references import (
 )
 
 RESULTS_INLINE_MAX: Final = 8 * 1024 * 1024
-"""Bytes of values that are put back into one answer; the bigger ones stay names."""
+"""The total bytes of payloads that are inlined in one response. Larger values remain references."""
 _NIL: Final = b"\xc0"
 _DECISION: Final = frozenset(map(codec.encode, FIELDS))
 _OUTCOME_FIELDS: Final = frozenset(map(codec.encode, ("approved", CHOICE)))
@@ -78,7 +79,7 @@ _KEYED_MAX: Final = 10_000  # workflows whose key expressions are remembered
 
 
 class PayloadEngine(ClusterEngine):
-    """ClusterEngine, with values of any size at its edge."""
+    """A `ClusterEngine` that accepts and returns values of any size, and handles their encryption."""
 
     def __init__(self, *, payloads: PayloadService, opening: ValueCrypto, **parts: Any) -> None:
         super().__init__(**parts)
@@ -87,11 +88,13 @@ class PayloadEngine(ClusterEngine):
         opening.call_leader = super().call_leader
         self._classifier = InputClassifier(opening.call_leader, opening, payloads)
         self._key_expressions: dict[bytes | str, tuple[str, ...]] = {}
-        """Key expressions that the leader has asked for, by workflow."""
+        """The key expressions that the leader has requested, by workflow."""
 
     async def call_leader(self, question: Query[A] | Mutation[A], *, stale: bool = False) -> A:
-        """See `questions.Ask`. The types of the fields say what is sealed, cut out and filled in, of the question and
-        of its answer."""
+        """Run a query or mutation on the leader. See `LeaderCaller`.
+
+        The field types of the request and the response determine which values are encrypted, offloaded and inlined.
+        """
         tenant = getattr(question, "tenant", None) or callers_tenant()
         fork = getattr(question, "operation", None)
         if isinstance(fork, ForkOperation):
@@ -172,8 +175,11 @@ class PayloadEngine(ClusterEngine):
     async def _retry_with_both_digests(
         self, request: StartRequest, encryptors: Mapping[str, TenantEncryptor | None], wait_s: float
     ) -> ExecutionView | ThaiyyalError | None:
-        """Its idempotency key stands for another digest. That of marked inputs is keyed, and a label may have moved
-        between a version with marks and one without. None: that cannot be the cause."""
+        """Retry a start whose idempotency key is recorded with another digest, offering both forms of the digest.
+
+        Classified inputs have a keyed digest, and a label may have moved between a version with classification and one
+        without. Returns None if that cannot be the cause.
+        """
         tenant, inputs = request.tenant, request.inputs or b""
         if request.known_as or request.digest or request.workflow_id is None:
             return None
@@ -188,7 +194,11 @@ class PayloadEngine(ClusterEngine):
         return view
 
     async def _for_starter(self, view: ExecutionView, by: Caller | None) -> ExecutionView | ThaiyyalError:
-        """Starts share batches: the running task works for nobody. Who repeats a start may be somebody else."""
+        """Resolve a start's response with the permissions of its caller, `by`.
+
+        Starts are batched, so the running task has no caller. A duplicate start may come from someone other than the
+        original caller.
+        """
         before = recorded_reads.set(None)
         try:
             with acting_as(by or Caller(NODE_SUBJECT, view.tenant, "", "none")):
@@ -204,9 +214,8 @@ class PayloadEngine(ClusterEngine):
     async def _classification_for(
         self, request: StartRequest, *, force_refresh: bool = False
     ) -> WorkflowClassification | ThaiyyalError | None:
-        is_big = (
-            not _is_plain(request.inputs) or len(request.inputs or b"") > VALUE_INLINE_MAX // 2
-        )  # sealed, it grows
+        # encryption adds to the size
+        is_big = not _is_plain(request.inputs) or len(request.inputs or b"") > VALUE_INLINE_MAX // 2
         try:
             return merge_classifications(
                 await self._classifier.classification_for(
@@ -238,12 +247,12 @@ class PayloadEngine(ClusterEngine):
         wait_s: float,
         encryptors: Mapping[str, TenantEncryptor | None],
     ) -> list[ExecutionView | ThaiyyalError]:
-        """Each request by itself: one that cannot be stored does not keep the others from starting."""
+        """Prepare each request separately and start them, so that one failure to store does not block the others."""
         cut: list[StartRequest | ThaiyyalError | None] = [
             self._encrypt_small_request(request, encryptors[request.tenant]) for request in requests
         ]
         for position, request in enumerate(requests):
-            if request.marks is not None and _is_plain(request.inputs):  # it waits for nobody, as a rule
+            if request.marks is not None and _is_plain(request.inputs):  # usually completes without waiting
                 cut[position] = await self._prepare_start(request, encryptors[request.tenant])
         if None in cut:
             works = [
@@ -269,9 +278,12 @@ class PayloadEngine(ClusterEngine):
         response: ExecutionView | ThaiyyalError,
         wait_s: float,
     ) -> ExecutionView | ThaiyyalError:
-        """Again, while the leader asks for keys: that of a release, those of the version that it draws, and those of
-        another one if the label has moved meanwhile. The leader hears of a key that fails, which may count in a
-        release."""
+        """Resend a start for as long as the leader requests more policy keys.
+
+        It may need the key of a canary release, the keys of the selected version, and those of another version if the
+        label has moved. Keys that fail to evaluate are reported to the leader, because they can count in a canary
+        release.
+        """
         why: RequestInvalid | None = None
         for _ in range(4):
             if not isinstance(response, RequestInvalid) or (missing := missing_keys(response)) is None:
@@ -294,7 +306,7 @@ class PayloadEngine(ClusterEngine):
     def _encrypt_small_request(
         self, request: StartRequest, encryptor: TenantEncryptor | None
     ) -> StartRequest | ThaiyyalError | None:
-        """The usual request, for which nobody has to be asked; None: it is another one."""
+        """Encrypt a small, unclassified request without remote calls. Returns None for any other request."""
         inputs = request.inputs
         if encryptor is None or request.marks is not None or not _is_plain(inputs):
             return None
@@ -363,14 +375,15 @@ class PayloadEngine(ClusterEngine):
         self._key_expressions[_workflow_of(request)] = tuple(expressions)
 
     def _keys_of(self, request: StartRequest, encryptor: Encryptor, defaults: bytes | None) -> dict[str, str]:
-        """What stands for the keys of the workflow's policies, computed before anything is sealed. Those that are not
-        known here, or need the defaults of inputs, the leader asks for. Raises RequestInvalid."""
+        """Compute the blinded keys of the workflow's policies, before the inputs are encrypted.
+
+        The leader requests any that are unknown here or that need input defaults. Raises `RequestInvalid`.
+        """
         found: dict[str, str] = {}
         inputs = _with_defaults(defaults, request.inputs)
         for text in self._key_expressions.get(_workflow_of(request), ()):
-            seen = (
-                request.inputs if text.startswith(ROUTING_KEY_PREFIX) else inputs
-            )  # defaults are those of the version drawn
+            # the defaults depend on the selected version
+            seen = request.inputs if text.startswith(ROUTING_KEY_PREFIX) else inputs
             try:
                 found |= _blinded_keys(
                     [text], seen, request.tenant, request.execution_id, encryptor, request.marks
@@ -381,7 +394,9 @@ class PayloadEngine(ClusterEngine):
         return found
 
     async def _resolve_uploads(self, value: bytes, tenant: str) -> bytes:
-        """With references in the place of `{"$payload": …}`. Raises RequestInvalid for what the tenant has not."""
+        """Replace each `{"$payload": …}` with a reference. Raises `RequestInvalid` if the tenant has no
+        such payload.
+        """
         try:
             names = find_json_references(value)
             if not names:
@@ -397,7 +412,7 @@ class PayloadEngine(ClusterEngine):
             raise RequestInvalid(f"the value cannot be read: {error}", status=400) from None
 
     async def _offload_fields(self, inputs: bytes, tenant: str) -> bytes:
-        """The biggest fields become references until the rest fits."""
+        """Replace the largest fields with payload references until the rest fits inline."""
         if len(inputs) <= VALUE_INLINE_MAX:
             return inputs
         fields = await offload_if_large(len(inputs), partial(fields_of, inputs))
@@ -424,20 +439,22 @@ class PayloadEngine(ClusterEngine):
     async def _prepare_value(
         self, value: bytes, tenant: str, *, is_big: bool = True, class_encryptor: Encryptor | None = None
     ) -> bytes:
-        """A value as it may enter the state: sealed where that is to be. What `is_big` in one of any size becomes a
-        reference; in a decision that is a part of it, as the coordinator has to read the rest. `marked`: seals
-        with the classes that it has."""
+        """Prepare a value for the replicated state, encrypting it if required.
+
+        If `is_big` allows any size, a large value becomes a reference. An approval decision is offloaded by field,
+        because the coordinator must read the rest. `class_encryptor` encrypts with the value's data classes.
+        """
         value = self._crypto.for_members(value)
         encryptor = class_encryptor or await self._crypto.encryptor_for_new(tenant)
         if not is_big:
             return value if encryptor is None else encryptor.encrypt(value)
         caller = current_caller()
-        may_name = caller is None or caller.role != ""  # what a stranger sends is taken as it is written
+        # values from callers without a role are taken literally
+        may_name = caller is None or caller.role != ""
         if may_name and not _is_plain(value):
             value = await self._resolve_uploads(value, tenant)
-        if (
-            class_encryptor is not None and REFERENCE_MARKER in value and may_name
-        ):  # the files of a link's form come sealed
+        # files from a signed link's form arrive encrypted
+        if class_encryptor is not None and REFERENCE_MARKER in value and may_name:
             async with self._classifier.reserve_memory(value):
                 return await self._encrypt_and_offload(
                     await self._classifier.inline_uploads(value, tenant), class_encryptor, tenant
@@ -459,7 +476,7 @@ class PayloadEngine(ClusterEngine):
         return await self._offload(value, tenant) if len(value) > VALUE_INLINE_MAX else value
 
     async def _fork(self, request: Query[A] | Mutation[A], fork: ForkOperation, tenant: str) -> A:
-        """A start of its own. When its inputs are sealed, the leader asks for the keys of the workflow's policies."""
+        """Prepare and send a fork like a start. If its inputs are encrypted, the leader requests the policy keys."""
         inputs, results = fork.inputs, fork.results
         encryptor = await self._crypto.encryptor_for_new(tenant)
         fork_content = msgspec.msgpack.encode([inputs, sorted(results.items())])
@@ -519,7 +536,7 @@ class PayloadEngine(ClusterEngine):
                 await events.aclose()
 
     async def _prepare_request(self, request: Any, tenant: str) -> Any:
-        """As it may leave this node."""
+        """Encrypt and offload the values in a request before it leaves this node."""
         mapper = mapper_of(request.__class__)
         given = values_in(request, mapper) if mapper is not None else []
         if mapper is None or not given:
@@ -539,20 +556,20 @@ class PayloadEngine(ClusterEngine):
         key, is_digest = once_key_of(request.__class__) or ("", False)
         if encryptor is None or not is_digest or not getattr(request, key):
             return request
-        # Made of the value without a key, it would tell whoever tries values which one it is.
+        # An unkeyed digest of the value would let anyone confirm a guess of it.
         keyed = encryptor.digest(getattr(request, key).encode()).hex()
         return msgspec.structs.replace(request, **{key: keyed})
 
-    # ---- answers ----------------------------------------------------------------------------------------------
+    # ---- responses -----------------------------------------------------------------------------------------
 
     async def _resolve_response(
         self, response: Any, kind: Any, tenant: str, *, is_own: bool = False, is_whole: bool = False
     ) -> Any:
-        """As its reader may see it."""
+        """Inline, decrypt or mask the values in a response, according to the caller's permissions."""
         tenant = getattr(response, "tenant", tenant)
         if type(response) is ExecutionView and response.error is None and response.steps is None:
             return await self._with_results(response, is_own=is_own)
-        if (known := recorded_reads.get()) is not None:  # the leader has opened these to compute it
+        if (known := recorded_reads.get()) is not None:  # the leader decrypted these to compute the response
             known.update(getattr(response, "on_record", ()))
         mapper = mapper_of(kind)
         values = [value for value, _ in values_in(response, mapper)] if mapper is not None else []
@@ -566,7 +583,7 @@ class PayloadEngine(ClusterEngine):
         return mapper(response, lambda *_: next(filled))
 
     async def _with_results(self, view: ExecutionView, *, is_own: bool) -> ExecutionView:
-        """The short way of the usual answer, which has no texts of errors."""
+        """Resolve only the results of an execution. This is the fast path for responses without error texts."""
         results, final = view.node_results, view.final_output
         opaque = [
             value for value in (*results.values(), final) if value is not None and _needs_resolving(value)
@@ -583,14 +600,14 @@ class PayloadEngine(ClusterEngine):
         )
 
     async def _resolve_view(self, view: ExecutionView) -> ExecutionView:
-        """The same of an execution. Most have nothing that is closed."""
+        """Resolve an execution view for the caller. Most views need no work."""
         if view.error is None and view.steps is None and not _has_opaque_results(view):
             return view
         resolved: ExecutionView = await self._resolve_response(view, ExecutionView, view.tenant)
         return resolved
 
     async def _inline_payloads(self, values: Sequence[bytes], tenant: str) -> list[bytes]:
-        """With values in the place of references, the small ones first; the rest as names."""
+        """Inline referenced payloads, smallest first. The ones that do not fit become `$payload` objects."""
         found = {reference: None for value in values for reference in find_references(value)}
         texts: dict[PayloadReference, bytes] = {}
         left = RESULTS_INLINE_MAX
@@ -608,11 +625,11 @@ class PayloadEngine(ClusterEngine):
             chunks = [chunk async for chunk in self._payloads.read(reference.hash, tenant)]
             return from_store(b"".join(chunks))
         except NotFound:
-            return to_json_reference(reference)  # kept no longer than payloads.history_keep_s
+            return to_json_reference(reference)  # expired after payloads.history_keep_s
 
 
 def _with_slot(request: StartRequest, encryptor: TenantEncryptor | None) -> StartRequest:
-    """Turns are shared under a key as policies' slots are: where values are sealed, under what stands for it."""
+    """Blind the request's slot key if the tenant's values are encrypted, as is done for policy keys."""
     if request.slot is None or encryptor is None:
         return request
     return msgspec.structs.replace(request, slot=encryptor.hash_text("key", request.slot))
@@ -623,7 +640,9 @@ def _with_fork(request: Query[A] | Mutation[A], fork: ForkOperation) -> Query[A]
 
 
 def _is_decision(names: Sequence[bytes]) -> bool:
-    """By the encoded names of its fields: could it be one, with the answers to a form or without?"""
+    """Return whether an object with these encoded field names could be an approval decision, with or
+    without a form.
+    """
     if _OUTCOME_FIELDS.isdisjoint(names):
         return _DECISION.issuperset(names)
     return len(names) <= _ANSWER_FIELDS_MAX and all(len(name) <= 4 * name_chars_max + 5 for name in names)
@@ -634,8 +653,11 @@ def _is_plain(value: bytes | None) -> bool:
 
 
 def _fallback_response(response: Any, error: ThaiyyalError) -> Any:
-    """The answer to a start or change that is durable, though it cannot be filled in now: results stay names. What is
-    sealed has none: then it is an error, but none that says that nothing was done."""
+    """Return the response to a durable write whose values cannot be resolved now.
+
+    Results remain references. Encrypted values have no such form, so they give `OutcomeUnknown`, and never an error
+    that implies that nothing was done.
+    """
     if not isinstance(response, ExecutionView):
         return OutcomeUnknown(f"this is done, and its answer cannot be read now: {error.message}")
     values = [*response.node_results.values(), response.final_output or _NIL]
@@ -649,12 +671,12 @@ def _fallback_response(response: Any, error: ThaiyyalError) -> Any:
 
 
 def _has_opaque_results(view: ExecutionView) -> bool:
-    """Is there something that a reader could not read?"""
+    """Return whether any result is a reference or is encrypted."""
     return any(map(_needs_resolving, view.node_results.values()))  # the final output is one of these
 
 
 def _needs_resolving(value: bytes) -> bool:
-    """Numbers, which most results are, are shorter than any mark with something behind it."""
+    """Return whether a value contains a reference or ciphertext. The length check quickly rules out numbers."""
     return len(value) > len(ENCRYPTED_TEXT_MARKER_BYTES) and (
         is_opaque(value) or ENCRYPTED_TEXT_MARKER_BYTES in value
     )
@@ -668,7 +690,7 @@ def _blinded_keys(
     encryptor: Encryptor,
     classification: WorkflowClassification | None,
 ) -> dict[str, str]:
-    """What stands for the key that each of these gives. Raises RequestInvalid."""
+    """Evaluate the key expressions and blind the resulting keys. Raises `RequestInvalid`."""
     try:
         keys = compute_policy_keys(expressions, inputs, tenant, execution_id)
     except PolicyKeyInvalid as error:
@@ -685,7 +707,7 @@ def _blinded_keys(
 
 
 def _with_defaults(defaults: bytes | None, inputs: bytes | None) -> bytes | None:
-    """Encoded inputs with these defaults."""
+    """Return the encoded inputs with the defaults applied."""
     if defaults is None:
         return inputs
     given = fields_of(inputs) if inputs is not None else []

@@ -1,4 +1,4 @@
-"""Marked values on their way in: sealed by the node that takes them, before anything of them is stored or sent on."""
+"""Encrypts classified values on the node that receives them, before they are stored or forwarded."""
 
 from __future__ import annotations
 
@@ -52,12 +52,12 @@ from node.values.references import (
     replace_references,
 )
 
-_KNOWN_MAX: Final = 10_000  # workflows whose marks are remembered, and payloads that have none
+_KNOWN_MAX: Final = 10_000  # cached workflow classifications, and cached unclassified payloads
 _BIG_AT_ONCE_MAX: Final = 2  # each is in memory several times
 
 
 class InputClassifier:
-    """The API node's side. What it remembers of a workflow may be old: then the leader refuses the start."""
+    """Encrypts incoming classified values. If its cached classification is outdated, the leader rejects the start."""
 
     def __init__(self, call_leader: LeaderCaller, crypto: ValueCrypto, payloads: PayloadService) -> None:
         self._call_leader = call_leader
@@ -71,8 +71,11 @@ class InputClassifier:
     async def classification_for(
         self, request: StartRequest, *, is_big: bool = False, force_refresh: bool = False
     ) -> WorkflowClassification | None:
-        """Of its workflow. `is_big`: the inputs are stored before the leader sees them, so nothing old will do.
-        `is_told`: the leader has said that they are others. Raises what the start would."""
+        """Return the classification of the request's workflow. Raises the errors that the start would raise.
+
+        The cache is bypassed with `is_big`, because large inputs are stored before the leader sees them, and with
+        `force_refresh`, after the leader has reported a mismatch.
+        """
         sent = request.workflow
         may_be = sent is None or b'"class"' in sent or b'"subject"' in sent
         if not force_refresh and not self._crypto.may_have_marks(request.tenant, or_unheard=is_big or may_be):
@@ -86,14 +89,14 @@ class InputClassifier:
                 GetInputClassification(request.tenant, sent, id, request.version)
             )
         except NotFound:
-            return self._known.get(name)  # the repetition of a start needs no workflow
+            return self._known.get(name)  # a duplicate start does not need the workflow
         if len(self._known) >= _KNOWN_MAX:
             self._known.clear()
         self._known[name] = classification
         return classification
 
     async def entry_for(self, request: Any, tenant: str, *, is_big: bool) -> InboundEncryption | None:
-        """How the values of a question about an execution are sealed; None: by no class."""
+        """Return how to encrypt the values that a request sends to an execution, or None if they are unclassified."""
         id = getattr(request, "execution_id", None)
         if id is None or not self._crypto.may_have_marks(tenant, or_unheard=is_big):
             return None
@@ -102,19 +105,21 @@ class InputClassifier:
         )
 
     async def register_values(self, entry: InboundEncryption | None, values: list[bytes]) -> None:
-        """These values, as they were sent, are about to enter an execution: the uploads that they name are erased with
-        it. Raises RequestInvalid for one that was copied from an answer with masks."""
+        """Link the uploads that these incoming values reference to the execution, so that they are erased with it.
+
+        Raises `RequestInvalid` for a value that is a mask, copied from a response.
+        """
         caller = current_caller()
         if entry is None or not entry.lock.classes or (caller is not None and not caller.role):
             return
         if any(is_mask(value, entry.lock.classes) for value in values):
             raise RequestInvalid("this is the mask of a value: give the value itself")
         if names := [name for value in values for name in find_json_references(value)]:
-            with acting_as(None):  # it is no part of what others may have agreed to
+            with acting_as(None):  # not part of any approved change request
                 await self._call_leader(RegisterUploads(entry.lock.row, names))
 
     async def hasher(self, tenant: str) -> Encryptor:
-        """For what is compared and never read."""
+        """Return the tenant's keyed hasher, for values that are compared but never read."""
         if tenant not in self._hashers:
             self._hashers[tenant] = ClassKeys(await self._crypto.class_key(tenant)).encryptor(
                 KeyScope(b"", ())
@@ -124,7 +129,9 @@ class InputClassifier:
     async def encrypt_inputs(
         self, inputs: bytes | None, classification: WorkflowClassification, tenant: str, execution_id: str
     ) -> tuple[bytes | None, NewDataKey]:
-        """See `marked_inputs`. Raises RequestInvalid, TooLarge, and what storing a payload does."""
+        """Encrypt the classified inputs (see `encrypt_classified_inputs`). Raises `RequestInvalid`, `TooLarge` or a
+        storage error.
+        """
         tenant_key, row = await self._crypto.class_key(tenant), bytes.fromhex(execution_id)
         try:
             if inputs is not None and (len(inputs) > CHUNK_BYTES or REFERENCE_MARKER in inputs):
@@ -146,7 +153,9 @@ class InputClassifier:
         tenant_key: bytes,
         row: bytes,
     ) -> tuple[bytes, NewDataKey]:
-        """What marked inputs name is sealed with them, and the big ones are payloads afterwards."""
+        """Encrypt classified inputs together with the uploads that they reference, and store large ones as
+        payloads.
+        """
         uploads: list[PayloadReference] = []
         fields = await offload_if_large(len(inputs), partial(fields_of, inputs))
         if fields is None:
@@ -168,12 +177,12 @@ class InputClassifier:
         return object_of(fields) if fields else inputs, replace(key, uploads=names) if names else key
 
     def reserve_memory(self, *values: bytes) -> AbstractAsyncContextManager[None]:
-        """To be held while these values are in memory with the uploads that they name. Small ones wait for nobody."""
+        """Return a lock to hold while these values and their uploads are in memory. Only large ones have to wait."""
         size = sum([len(value) + sum([each.size for each in find_references(value)]) for value in values])
         return self._large_slots if size > CHUNK_BYTES else nullcontext()
 
     async def inline_uploads(self, value: bytes, tenant: str) -> bytes:
-        """With the uploads that it names in it, to be sealed with them. See `room_for`. Raises TooLarge."""
+        """Inline the uploads that a value references, for encryption. Hold `reserve_memory`. Raises `TooLarge`."""
         named = find_references(value)
         size = len(value) + sum([each.size * value.count(each.encoded()) for each in named])
         if size > PAYLOAD_BYTES_MAX:
@@ -192,7 +201,9 @@ class InputClassifier:
         return await offload_if_large(reference.size, lambda: from_store(b"".join(chunks)))
 
     async def check_upload(self, name: bytes, tenant: str) -> None:
-        """Raises RequestInvalid for a payload with marked values of an execution: no other one has their keys."""
+        """Raise `RequestInvalid` if a payload holds an execution's classified values, whose keys no other execution
+        has.
+        """
         if name in self._unclassified or not self._crypto.may_have_marks(tenant):
             return
         if await self._has_classified_data(name, tenant):
@@ -203,7 +214,7 @@ class InputClassifier:
         self._unclassified.add(name)
 
     async def _has_classified_data(self, name: bytes, tenant: str) -> bool:
-        """Of a file, and of a value that is sealed as a whole, its beginning tells."""
+        """Scan a payload for classified values. The first bytes decide for a file or a fully encrypted value."""
         chunks = self._payloads.read(name, tenant)
         async with aclosing(chunks):
             last = await anext(chunks)

@@ -1,4 +1,4 @@
-"""Marked values on their way to a reader: opened where the leader gives the keys, else masked."""
+"""Gets a reader's keys for classified values from the leader. Values without a key are masked."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ from node.coordinator.leader.security.key_release import NO_KEY
 from node.values.class_keys import ClassKeys, MaskFunction
 from node.values.classified_format import ROW_BYTES, KeyScope, mask
 
-_LOCKS_MAX: Final = 5_000  # of one question: a tenth of a second of the leader
+_LOCKS_MAX: Final = 5_000  # per query, about 0.1 s of the leader's time
 
 recorded_reads: Final[ContextVar[set[tuple[bytes, str]] | None]] = ContextVar(
     "thaiyyal_on_record", default=None
 )
-"""(row, class) of what the running request is recorded to have seen. The API server gives each its own."""
+"""The (row, data class) pairs whose reads are already recorded for this request. The API server sets it per
+request.
+"""
 
 
 async def keys_for_reader(
@@ -29,8 +31,11 @@ async def keys_for_reader(
     *,
     is_own: bool = False,
 ) -> tuple[ClassKeys, MaskFunction]:
-    """(what opens for the caller, what stands for the rest). `is_own`: the values are of what the caller has just
-    started, which has its record. Raises Unavailable."""
+    """Return the keys that the caller may use, and a function that masks all other values.
+
+    `is_own` means that the values belong to an execution that the caller has just started, which is already recorded.
+    Raises `Unavailable`.
+    """
     known = recorded_reads.get() if current_caller() is not None else None
     wanted = sorted([lock for lock in locks if lock.classes])
     parts: dict[bytes, dict[str, bytes]] = {}

@@ -1,4 +1,7 @@
-"""Sealing and opening copy a value several times. With 50 MB in one go a leader would miss its heartbeats."""
+"""Moves work on large values off the event loop.
+
+Encryption and decryption copy a value several times. With 50 MB in one go, a leader would miss its heartbeats.
+"""
 
 from __future__ import annotations
 
@@ -12,5 +15,5 @@ T = TypeVar("T")
 
 
 async def offload_if_large(size: int, work: Callable[[], T]) -> T:
-    """`work()` on values of `size` bytes: in a thread if they are big, so that the loop has a turn after each copy."""
+    """Run `work` on `size` bytes of values, in a thread if they are large, so that the loop can run between copies."""
     return work() if size <= CHUNK_BYTES else await asyncio.to_thread(work)

@@ -1,7 +1,7 @@
-"""Between the agent and the runners: what a task names is fetched before it runs, what it left is stored after it.
+"""Wraps the runner pool to fetch a task's payloads before it runs, and to store its large results afterwards.
 
-For the leader an attempt is here from the moment it is submitted until its outcome goes out, whichever of the three it
-is in: fetching, running, storing. Tasks and outcomes without references pass straight through.
+The leader considers an attempt to be on this node from submission until its outcome is reported, whether it is
+fetching, running or storing. Tasks and outcomes without references pass straight through.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ log = logging.getLogger("thaiyyal.worker")
 
 STORE_RETRY_S: Final = 1.0
 STORE_FULL_RETRIES: Final = 30
-"""A result that finds the voters' disks full waits so many times STORE_RETRY_S; then its step fails."""
+"""The number of retries, `STORE_RETRY_S` apart, while the voters' disks are full. The step then fails."""
 
 _decode_result: Final = msgspec.msgpack.Decoder(SegmentResult).decode
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class InnerTaskPool(Protocol):
-    """What runs tasks (node.worker.agent.Pool)."""
+    """The pool that runs the tasks (`node.worker.agent.TaskPool`)."""
 
     @property
     def credits_max(self) -> int: ...
@@ -62,19 +62,19 @@ class InnerTaskPool(Protocol):
 
 
 class VaultSync(Protocol):
-    """A node.cluster.vault_keeper.VaultKeeper."""
+    """The methods of `VaultManager` that bring a tenant's keys and secrets up to date."""
 
     def is_behind(self, tenant: str) -> bool:
-        """May a task of this tenant need what is not known here yet?"""
+        """Return whether a task of this tenant may need vault rows that this node lacks."""
         ...
 
     async def catch_up(self, tenant: str) -> None:
-        """Ask the leader. Raises Unavailable."""
+        """Fetch the tenant's rows from the leader. Raises `Unavailable`."""
         ...
 
 
 class PayloadPool:
-    """A pool around a pool. `use(pool)` before the first task; the pool's `on_results` is `take`."""
+    """Adds payload handling to a pool. Call `use` before the first task, and make `take` that pool's `on_results`."""
 
     def __init__(
         self,
@@ -83,7 +83,9 @@ class PayloadPool:
         *,
         vault: VaultSync | None = None,
     ) -> None:
-        """`vault`: keys and secrets, which must be known here before a runner gets a task that needs them."""
+        """Create the wrapper. `vault` is brought up to date before a runner gets a task that may need its keys or
+        secrets.
+        """
         self._service = service
         self._vault = vault
         self._report = on_results
@@ -91,27 +93,29 @@ class PayloadPool:
         self._fetching: dict[TaskKey, tuple[TaskFrame, asyncio.Task[None]]] = {}
         self._storing: dict[TaskKey, asyncio.Task[None]] = {}
         self._in_use: dict[TaskKey, list[bytes]] = {}
-        self._tenants: dict[TaskKey, str] = {}  # of the tasks that are here, but for `default`
+        self._tenants: dict[TaskKey, str] = {}  # the tenant of each task here, unless it is `default`
         self._catching_up: dict[str, asyncio.Task[None]] = {}  # by tenant
 
     def use(self, pool: InnerTaskPool) -> None:
-        """Tasks run there."""
+        """Set the pool that runs the tasks."""
         self._pool = pool
 
     async def drain(self, timeout_s: float) -> None:
-        """Until what has run is stored, but not longer. Then the rest is given up: its outcomes are not told."""
+        """Wait up to `timeout_s` for results to be stored. The rest are abandoned, and their outcomes are
+        not reported.
+        """
         if self._storing:
             await asyncio.wait(self._storing.values(), timeout=timeout_s)
         self.close()
 
     def close(self) -> None:
-        """Fetch and store no more."""
+        """Cancel all fetching and storing."""
         fetching = [task for _, task in self._fetching.values()]
         for task in (*fetching, *self._storing.values(), *self._catching_up.values()):
             task.cancel()
 
     def catch_up(self) -> None:
-        """Fetch what has changed for tenants whose tasks are here: their steps go on asking the door."""
+        """Fetch vault changes for tenants with running tasks, whose steps continue to use the access broker."""
         if self._vault is None or self._pool is None:
             return
         for tenant in {self._tenants.get(key, DEFAULT_TENANT) for key in self._pool.running()}:
@@ -123,33 +127,33 @@ class PayloadPool:
 
     async def _catch_up(self, vault: VaultSync, tenant: str) -> None:
         try:
-            with contextlib.suppress(ThaiyyalError):  # it is behind at the next call, too
+            with contextlib.suppress(ThaiyyalError):  # retried on the next call
                 await vault.catch_up(tenant)
         finally:
             del self._catching_up[tenant]
 
-    # ---- node.worker.agent.Pool -------------------------------------------------------------------------------
+    # ---- node.worker.agent.TaskPool -------------------------------------------------------------------------------
 
     @property
     def credits_max(self) -> int:
-        """See Pool."""
+        """See `InnerTaskPool`."""
         assert self._pool is not None
         return self._pool.credits_max
 
     def running(self) -> list[TaskKey]:
-        """See Pool."""
+        """See `InnerTaskPool`."""
         assert self._pool is not None
         return [*self._fetching, *self._pool.running(), *self._storing]
 
     def submit(self, frames: Sequence[TaskFrame]) -> None:
-        """See Pool."""
+        """See `InnerTaskPool`."""
         assert self._pool is not None
         named = [frame for frame in frames if self._needs_fetch(frame)]
         here = set(self._fetching) | set(self._storing)
         plain = frames
         if named or here:
             plain = [frame for frame in frames if _key(frame) not in here and not self._needs_fetch(frame)]
-        self._pool.submit(plain)  # if it raises, no task of these is here
+        self._pool.submit(plain)  # first, so that no task is accepted if this raises
         for frame in frames:
             if frame.tenant != DEFAULT_TENANT:
                 self._tenants[_key(frame)] = frame.tenant
@@ -165,7 +169,7 @@ class PayloadPool:
     def cancel(
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
     ) -> None:
-        """See Pool."""
+        """See `InnerTaskPool`."""
         assert self._pool is not None
         key = (execution_id, segment, path, attempt)
         fetching = self._fetching.pop(key, None)
@@ -175,7 +179,7 @@ class PayloadPool:
         self._pool.cancel(*key, gently=gently)
 
     def lose_writes(self, code: LostCode, reason: str) -> int:
-        """See Pool."""
+        """See `InnerTaskPool`."""
         assert self._pool is not None
         lost: list[TaskOutcome] = []
         for key, (frame, work) in list(self._fetching.items()):
@@ -188,13 +192,13 @@ class PayloadPool:
         return len(lost) + self._pool.lose_writes(code, reason)
 
     def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None:
-        """See Pool."""
+        """See `InnerTaskPool`."""
         assert self._pool is not None
         self._cancel_fetches(keys)
         self._pool.give_back(keys, cancelled=cancelled)
 
     def give_up(self, keys: Sequence[TaskKey]) -> None:
-        """See Pool."""
+        """See `InnerTaskPool`."""
         assert self._pool is not None
         self._cancel_fetches(keys)
         self._pool.give_up(keys)
@@ -210,7 +214,7 @@ class PayloadPool:
         if lost:
             self._on_results(lost)
 
-    # ---- before -----------------------------------------------------------------------------------------------
+    # ---- before a task runs --------------------------------------------------------------------------------
 
     def _needs_fetch(self, frame: TaskFrame) -> bool:
         return bool(task_payload_hashes(frame.task)) or (
@@ -237,7 +241,7 @@ class PayloadPool:
         self._submit_one(frame)
 
     def _submit_one(self, frame: TaskFrame) -> None:
-        """A task that was taken before: if the pool refuses it now, that is its outcome."""
+        """Submit a task that was already accepted. If the pool rejects it, report that as its outcome."""
         assert self._pool is not None
         key = _key(frame)
         try:
@@ -252,16 +256,16 @@ class PayloadPool:
             self._service.done_with(names)
 
     def _on_results(self, outcomes: list[TaskOutcome]) -> None:
-        """Every task that was submitted ends here."""
+        """Report outcomes. Every submitted task ends here."""
         if self._tenants:
             for outcome in outcomes:
                 self._tenants.pop(_key_of(outcome), None)
         self._report(outcomes)
 
-    # ---- after ------------------------------------------------------------------------------------------------
+    # ---- after a task has run ------------------------------------------------------------------------------
 
     def take(self, outcomes: list[TaskOutcome]) -> None:
-        """Outcomes of the pool within; they go out once what they name is stored."""
+        """Receive the inner pool's outcomes, and report each once its payloads are stored."""
         if self._in_use:
             for outcome in outcomes:
                 self._release(_key_of(outcome))
@@ -311,12 +315,14 @@ class PayloadPool:
         self._on_results([outcome])
 
     async def _store_one(self, reference: PayloadReference, tenant: str) -> str:
-        """Why this value is lost; "" once it is stored. Without a leader or a majority it goes on trying."""
+        """Store one payload, and return "" or the reason for failure. Retries indefinitely without a leader
+        or quorum.
+        """
         path = self._service.outbox.path(reference.hash)
         fulls = 0
         while True:
             try:
-                if not path.exists():  # another task had the same result, and its file was taken
+                if not path.exists():  # already stored by another task with the same result
                     await self._service.look(reference.hash, tenant)
                     return ""
                 if await self._service.keep(FileSource(path), tenant=tenant) != reference:

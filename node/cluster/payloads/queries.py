@@ -1,4 +1,4 @@
-"""What a node asks the leader in order to seal and open marked values. From feature level 8 on."""
+"""The leader requests that a node needs to encrypt and decrypt classified values. They require feature level 8."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class GetInputClassification(Query[WorkflowClassification | None], frozen=True, tag=1):
-    """Of a workflow, named as a start does. Raises what that would: NotFound, RequestInvalid."""
+    """Returns the classification of a workflow, identified as in a start. Raises `NotFound` or `RequestInvalid`."""
 
     method = "engine.marked"
     asked_by = "any node"
@@ -52,8 +52,10 @@ class GetInputClassification(Query[WorkflowClassification | None], frozen=True, 
 
 
 class GetValueClassification(Query[InboundEncryption | None], frozen=True, tag=2):
-    """For a value that is sent to a step of an execution, or to those that take a signal; with neither it stands for a
-    result. None: the execution has nothing marked. Raises NotFound, Conflict."""
+    """Returns how to encrypt a value for a step, for the receivers of a signal, or otherwise for a result.
+
+    The response is None if the execution has no classified data. Raises `NotFound` or `Conflict`.
+    """
 
     method = "engine.marked"
     asked_by = "any node"
@@ -74,7 +76,7 @@ class GetValueClassification(Query[InboundEncryption | None], frozen=True, tag=2
 
 
 class GetReaderKeys(Query[ReleasedKeys], frozen=True, tag=3):
-    """The keys that whoever asks may have. Asked twice, it is recorded twice."""
+    """Returns the keys that the caller may use. Each request is recorded, including retries."""
 
     method = "engine.marked"
     asked_by = "any node"
@@ -88,7 +90,7 @@ class GetReaderKeys(Query[ReleasedKeys], frozen=True, tag=3):
 
 
 class RegisterUploads(Mutation[None], frozen=True, tag=221):
-    """See the command."""
+    """Links uploads to an execution's key row, so that they are erased with it."""
 
     asked_by = "any node"
     row: Plain

@@ -1,8 +1,8 @@
-"""In a cluster of several regions a chunk crosses the distance once for each of them.
+"""Relays payload chunks within a region, so that each chunk is transferred to each region only once.
 
-Who lacks one asks the relay of its region for that payload: one of its voters, and in a region without voters one of
-its other nodes. The relay fetches the chunk once, however many ask, from the nearest voter that has it, and keeps it.
-A relay asks no other relay, so nodes that disagree about who it is cost a second fetch and no more.
+A node requests a missing chunk from its region's relay for that payload. The relay is a voter, or another node if the
+region has no voters. It fetches the chunk once from the nearest voter that has it, and stores it. Relays never use
+other relays, so a disagreement about the relay only costs a second fetch.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ if TYPE_CHECKING:
     from node.cluster.payloads.service import PayloadRpc
 
 relayed_max: Final = 64
-"""Chunks that a node fetches for its region at once; more wait."""
+"""The maximum number of chunks that a relay fetches concurrently. Further requests wait."""
 _RELAYS_TRIED: Final = 2
 _PENALTY_S: Final = 10.0
-"""A relay that gave no chunk is passed over for so long."""
+"""How long a relay is skipped after it failed to deliver a chunk."""
 
 
 class ChunkRelay:
-    """Of one node."""
+    """Fetches chunks through the region's relay, and acts as a relay for other nodes."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class ChunkRelay:
         keep: Callable[[bytes, bytes], Awaitable[None]],
         timeout_s: float,
     ) -> None:
-        """`here(chunk's hash)`: from this disk; `fetch(chunk's hash, voters)`; `keep(payload's hash, chunk)`."""
+        """Take the callbacks `here(chunk_hash)`, `fetch(chunk_hash, voters)` and `keep(payload_hash, chunk)`."""
         self._calls = calls
         self._read_local = here
         self._fetch = fetch
@@ -53,11 +53,11 @@ class ChunkRelay:
         self._penalized_until: dict[str, float] = {}
 
     def pending_tasks(self) -> list[asyncio.Task[bytes]]:
-        """For who closes it."""
+        """Return the running fetches, so that the owner can cancel them at shutdown."""
         return list(self._fetching.values())
 
     async def chunk(self, topology: RegionTopology, call: wire.RelayCall) -> bytes:
-        """By way of the relay; by itself when that fails. Raises Unavailable."""
+        """Fetch a chunk through the relay, or directly if that fails. Raises `Unavailable`."""
         now = self._loop.time()
         self._penalized_until = {node: until for node, until in self._penalized_until.items() if until > now}
         nodes = [
@@ -76,7 +76,7 @@ class ChunkRelay:
         return await self.as_relay(call)
 
     async def as_relay(self, call: wire.RelayCall) -> bytes:
-        """From this disk, or onto it. Raises Unavailable."""
+        """Return a chunk from this disk, fetching and storing it first if necessary. Raises `Unavailable`."""
         fetching = self._fetching.get(call.chunk)
         if fetching is None:
             fetching = self._loop.create_task(self._load(call), name="payloads.relay")
@@ -92,11 +92,11 @@ class ChunkRelay:
         if chunk is None:
             async with self._slots:
                 chunk = await self._fetch(call.chunk, call.voters)
-                with contextlib.suppress(ThaiyyalError, OSError):  # those who wait have it all the same
+                with contextlib.suppress(ThaiyyalError, OSError):  # the waiters still get the chunk
                     await self._store(call.hash, chunk)
         return chunk
 
     def _on_loaded(self, digest: bytes, task: asyncio.Task[bytes]) -> None:
         del self._fetching[digest]
         if not task.cancelled():
-            task.exception()  # all who asked may have gone
+            task.exception()  # retrieve it, as all waiters may have left

@@ -1,25 +1,24 @@
-"""Payloads between nodes: pushed to a majority of the voters, fetched from whoever has them, copied, collected.
+"""Replicates payloads to a majority of the voters, fetches them on demand, and collects unused ones.
 
-Storing a payload:
- 1. `pin` at the leader: from its commit on the chunks may lie on disks, and nothing deletes them before the pin ends;
- 2. its chunks go to every voter at once, until a majority has synced all of them. A voter takes a chunk once its own
-    replica knows the pin: so no file is on a disk that the replicated state does not account for;
- 3. `stored` at the leader, which looks whether those who have it are a majority of the voters of that moment.
-From then on commands may name it. The other replicas fetch what they lack, so that soon all have everything; a node
-that joins does so before it counts (`is_complete`).
+A payload is stored in three steps:
 
-In a cluster of several regions more copies than a majority may be waited for (spreading.py), and chunks are fetched
-once for a region (relaying.py).
+- `pin` on the leader. Once that commits, the chunks may be written, and nothing deletes them before the pin expires.
+- The chunks are sent to all voters in parallel, until a majority has synced all of them. A voter accepts a chunk only
+  after its replica has the pin, so the replicated state accounts for every file.
+- `stored` on the leader, which checks that the holders are a majority of the current voters.
 
-Each payload is of one tenant. Whoever asks for one names the tenant that it is for, and hears of another's what he
-hears of one that never was.
+Commands can then reference the payload. The other replicas fetch what they lack, and a joining node must do so before
+it can vote (`is_complete`). A multi-region cluster may wait for more copies than a majority (`placement.py`), and
+fetches each chunk once per region (`relay.py`).
 
-Deleting is the work of an applied command: each replica then unlinks what no row of the table needs. What a crash has
-left over is found by a look through the directory, which spares young files: the replica of a node that has just
-started may be behind its own disk.
+Each payload belongs to one tenant. Every lookup names a tenant, and another tenant's payload is reported as
+nonexistent.
 
-Memory: a window of chunks for each transfer, and a bounded number of transfers. A node without a replica keeps what its
-tasks use in a cache of `cache_bytes_max`.
+Deletion is a command. After applying it, each replica unlinks the files that no row needs. A periodic scan removes the
+leftovers of crashes. It spares recent files, because a replica that has just started may be behind its own disk.
+
+Memory use is bounded by a window of chunks per transfer and a limit on transfers. A node without a replica caches the
+payloads of its tasks, up to `cache_bytes_max`.
 """
 
 from __future__ import annotations
@@ -73,11 +72,11 @@ T = TypeVar("T")
 
 _RELAY_VOTERS_MAX: Final = 32
 _PENALTY_S: Final = 60.0
-"""A voter that gave no answer is asked last for so long: each try may wait seconds for its link."""
+"""How long an unresponsive voter is tried last. Each attempt can wait several seconds for a connection."""
 
 
 class PayloadRpc(Protocol):
-    """What is needed of node.links.Calls."""
+    """The subset of `node.peers.rpc.PeerRpc` that payload transfers need."""
 
     def serve(self, method: str, handler: Callable[[str, bytes], Awaitable[bytes]]) -> None: ...
 
@@ -86,7 +85,7 @@ class PayloadRpc(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PayloadSettings:
-    """Numbers of the service."""
+    """Settings for storing, transferring and collecting payloads."""
 
     keep_s: float = 3600.0
     """Time for which a newly stored payload is retained until a command references it."""
@@ -129,7 +128,7 @@ class PayloadSettings:
 
 
 class PayloadService:
-    """One node's payloads. `run()` beside the node's other parts; `close()` at the end."""
+    """Manages the payloads of one node. Call `run` in a task, and `close` at shutdown."""
 
     def __init__(
         self,
@@ -144,15 +143,17 @@ class PayloadService:
         rng: random.Random | None = None,
         runners: RunnerUser | None = None,
     ) -> None:
-        """Reads the directory's names: blocks about a second per 100,000 objects. `runners`: whom runners become, when
-        they are another user."""
+        """Scan the directory, which blocks for about one second per 100,000 objects.
+
+        `runners` is the OS user of the runners, if it differs from the node's.
+        """
         self.settings = settings = settings or PayloadSettings()
         self._node_id = node_id
         self._calls = calls
         self._leader_client = leader_client
         self._coordinator = coordinator
         self._voters = voters
-        self._rng = rng or random.Random()  # noqa: S311 - of delays
+        self._rng = rng or random.Random()  # noqa: S311 - not used for security
         self._loop = asyncio.get_running_loop()
         self.outbox = ResultOutbox(directory / "outbox")
         self.spool = directory / "spool"
@@ -172,13 +173,12 @@ class PayloadService:
         self._small = asyncio.Semaphore(settings.small_transfers_max)
         self._storing: dict[bytes, asyncio.Task[PayloadReference]] = {}
         self._fetching: dict[tuple[bytes, str], asyncio.Task[None]] = {}  # by name and tenant
-        self._penalized_until: dict[
-            str, float
-        ] = {}  # voters that gave no answer: until when they are asked last
+        self._penalized_until: dict[str, float] = {}  # unresponsive voters are tried last until then
         self._in_use: dict[bytes, int] = {}  # payloads that a task here reads
-        self._backlog: dict[bytes, None] = {}  # missing since before this node could have had them
-        self._recent: dict[bytes, float] = {}  # missing, stored lately: since when
-        self._unfollowed_since: float | None = None  # the table has news, with several regions
+        self._backlog: dict[bytes, None] = {}  # missing payloads that a full scan found
+        self._recent: dict[bytes, float] = {}  # missing, recently stored payloads, and since when
+        # time of the oldest unprocessed table change; multi-region only
+        self._unfollowed_since: float | None = None
         self._closed = False
         self._news = asyncio.Event()
         self._wake = asyncio.Event()
@@ -205,7 +205,7 @@ class PayloadService:
             calls.serve(wire.GET, self._on_get)
 
     async def close(self) -> None:
-        """Transfers end where they are."""
+        """Cancel all transfers and stop the threads."""
         self._closed = True
         tasks = [*self._storing.values(), *self._fetching.values(), *self._relay.pending_tasks()]
         for task in tasks:
@@ -215,7 +215,7 @@ class PayloadService:
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def stats(self) -> dict[str, Any]:
-        """For `/v1/status` and the metrics."""
+        """Return the counters for `/v1/status` and the metrics."""
         figures: dict[str, Any] = {
             "objects": len(self.store),
             "bytes": self.store.bytes_stored,
@@ -229,15 +229,18 @@ class PayloadService:
         return figures
 
     def is_complete(self) -> bool:
-        """Has this node every payload that it should have? Before that it does not count as a voter."""
+        """Return whether this node has every payload that it should. Until then, it is not ready to vote."""
         if self._scan_wanted or self._backlog:
             return False
         horizon = self._loop.time() - self.settings.late_s
         return all(since > horizon for since in self._recent.values())
 
     def awaited_s(self) -> float:
-        """With several regions: the age of the oldest that `is_complete` lets pass. To a replica that catches up by the
-        log all values are recent, however long ago they were stored."""
+        """Return how long the oldest recent payload has been missing, or 0.0 with a single region.
+
+        `is_complete` tolerates such payloads. To a replica that catches up from the log, every payload looks recent,
+        however old it is.
+        """
         if self._leader_client.vicinity is None or not self._recent:
             return 0.0
         return self._loop.time() - min(self._recent.values())
@@ -247,10 +250,10 @@ class PayloadService:
     async def keep(
         self, source: PayloadSource | bytes, *, tenant: str, keep_s: float | None = None, repair: bool = False
     ) -> PayloadReference:
-        """A majority of the voters has this value of a tenant when this returns, and keeps it for `keep_s` at least.
-        `mends`: they are sent it also when it is stored already.
+        """Store a tenant's value on a majority of the voters for at least `keep_s`, and return its reference.
 
-        Raises TooLarge, StorageFull, Unavailable; none of them leaves anything that is not collected.
+        With `repair`, the value is sent even if it is already stored. Raises `TooLarge`, `StorageFull` or
+        `Unavailable`. Anything that a failure leaves behind is collected later.
         """
         if isinstance(source, bytes):
             source = BytesSource(source)
@@ -293,7 +296,8 @@ class PayloadService:
                         try:
                             await self._call_leader(wire.STORED, wire.encode(stored), final=(Unavailable,))
                         except (Unavailable, NotFound):
-                            await asyncio.sleep(self.settings.retry_s)  # other voters, or the pin has ended
+                            # the voters changed, or the pin expired
+                            await asyncio.sleep(self.settings.retry_s)
                             continue
                         self._counts["stored"] += 1
                         self._counts["stored_bytes"] += manifest.size
@@ -312,7 +316,9 @@ class PayloadService:
     async def _push(
         self, name: bytes, manifest: PayloadManifest, source: PayloadSource, voters: list[str]
     ) -> set[str]:
-        """The voters that have all chunks: a majority. Raises what kept the others from it."""
+        """Push all chunks to the voters, and return those that have them. Raises an error if they are not a
+        majority.
+        """
         needed = len(voters) // 2 + 1
         pushes = {
             self._loop.create_task(self._push_to(voter, name, manifest, source), name="payloads.push"): voter
@@ -369,7 +375,7 @@ class PayloadService:
         return asyncio.Semaphore(self.settings.far_window_chunks if is_far else self.settings.window_chunks)
 
     def _timeout_s(self, node: str) -> float:
-        """For one chunk there or back; those of one window share the way."""
+        """Return the timeout for transferring one chunk. The chunks of a window share the connection."""
         topology, settings = self._leader_client.vicinity, self.settings
         return settings.call_timeout_s + (
             settings.far_window_chunks * topology.latency_allowance_s(node) if topology else 0.0
@@ -393,8 +399,11 @@ class PayloadService:
     # ---- reading ----------------------------------------------------------------------------------------------
 
     async def look(self, name: bytes, tenant: str) -> wire.PayloadLocation:
-        """What is known of a stored payload of this tenant. Raises NotFound: in the same way, and after the same steps,
-        for one that is another's and for one that never was."""
+        """Look up a stored payload of this tenant.
+
+        Raises `NotFound` in the same way, and after the same steps, for another tenant's payload as for a nonexistent
+        one.
+        """
         is_here = self._coordinator is not None and not self._leader_client.is_standby()
         found = self._lookup_local(name) if is_here else None
         if found is None or not found.view.stored or found.view.tenant != tenant:
@@ -404,22 +413,26 @@ class PayloadService:
         return found
 
     async def _lookup_remote(self, name: bytes, tenant: str) -> wire.PayloadLocation:
-        """What is stored never changes: a replica of this region that knows it is as good as the leader."""
+        """Look up a payload on a local replica or the leader. Payloads are immutable, so either is authoritative."""
         response = await self._leader_client.call_local_replica(wire.LOOKUP, name)
         if response is not None and (found := wire.decode_location(response)).view.tenant == tenant:
             return found
         return wire.decode_location(await self._call_leader(wire.LOOKUP, name))
 
     async def read(self, name: bytes, tenant: str) -> AsyncGenerator[bytes, None]:
-        """The chunks of a payload of this tenant, from this disk or from others. Raises NotFound, Unavailable."""
+        """Yield the chunks of a tenant's payload, from this disk or other nodes. Raises `NotFound` or
+        `Unavailable`.
+        """
         location = await self.look(name, tenant)
         for digest in decode_manifest(location.manifest).chunks:
             chunk = await self._object_here(digest)
             yield chunk if chunk is not None else await self._fetch_chunk(name, digest, location.voters)
 
     async def use(self, names: Iterable[bytes], tenant: str) -> None:
-        """These payloads of a tenant are on this disk, whole, when it returns, and stay until `done_with`. Raises
-        NotFound, Unavailable, StorageFull; then none of them is in use."""
+        """Fetch a tenant's payloads to this disk, and retain them until `done_with` is called.
+
+        Raises `NotFound`, `Unavailable` or `StorageFull`, in which case none of them is retained.
+        """
         names = list(dict.fromkeys(names))
         for name in names:
             self._in_use[name] = self._in_use.get(name, 0) + 1
@@ -430,7 +443,7 @@ class PayloadService:
             raise
 
     def done_with(self, names: Iterable[bytes]) -> None:
-        """The end of a successful `use`."""
+        """Release payloads after a successful `use`."""
         for name in dict.fromkeys(names):
             left = self._in_use[name] - 1
             if left:
@@ -454,7 +467,7 @@ class PayloadService:
             return
 
     async def _fetch(self, name: bytes, tenant: str) -> None:
-        """All objects of a tenant's payload onto this disk."""
+        """Fetch the manifest and all missing chunks of a tenant's payload to this disk."""
         manifest_data = await self._object_here(name, touch=True)
         voters: list[str] = []
         if manifest_data is None:
@@ -478,9 +491,8 @@ class PayloadService:
         async def fetch(digest: bytes) -> None:
             async with window:
                 chunk = await self._fetch_chunk(name, digest, voters)
-                if self._leader_client.vicinity is None or not self.store.verify(
-                    digest
-                ):  # a relay has kept it
+                # this node may have stored it as the relay
+                if self._leader_client.vicinity is None or not self.store.verify(digest):
                     await self._in_thread(self.store.put, chunk)
 
         async with self._transfer_slot(len(missing)):
@@ -512,7 +524,7 @@ class PayloadService:
         await self._in_thread(self.store.put, chunk)
 
     async def _fetch_object(self, digest: bytes, voters: list[str]) -> bytes:
-        """From the nearest of them; last from another region's witness, and from those that gave no answer lately."""
+        """Fetch an object from the nearest voter. Remote witnesses and recently unresponsive voters are tried last."""
         others = [voter for voter in voters if voter != self._node_id]
         self._rng.shuffle(others)
         if (topology := self._leader_client.vicinity) is not None:
@@ -538,7 +550,7 @@ class PayloadService:
         raise Unavailable(f"no voter gave a piece of a value: {'; '.join(failures) or 'there is no other'}")
 
     async def _evict_for(self, size: int) -> None:
-        """On a node without a replica: what was not used for longest goes."""
+        """Evict the least recently used objects until `size` bytes fit in the cache of a node without a replica."""
         if self.store.bytes_stored + size <= self.settings.cache_bytes_max:
             return
         in_use: set[bytes] = set()
@@ -551,7 +563,7 @@ class PayloadService:
             if entry.hash not in in_use:
                 self.store.delete(entry.hash)
 
-    # ---- what others ask --------------------------------------------------------------------------------------
+    # ---- RPC handlers --------------------------------------------------------------------------------------
 
     async def _on_pin(self, caller: str, payload: bytes) -> bytes:
         assert self._coordinator is not None
@@ -579,7 +591,7 @@ class PayloadService:
         return await self.serve_lookup(payload)
 
     async def serve_lookup(self, payload: bytes) -> bytes:
-        """What this replica knows of a stored payload, for another node. Raises NotFound."""
+        """Look up a stored payload in this replica for another node. Raises `NotFound`."""
         found = self._lookup_local(payload)
         if found is None or not found.view.stored:
             raise _not_stored(payload)
@@ -598,7 +610,7 @@ class PayloadService:
         return b""
 
     async def _store_chunk(self, name: bytes, chunk: bytes) -> None:
-        """Onto this disk, once the replica here knows the pin."""
+        """Write a chunk to this disk, after waiting for the local replica to apply its pin."""
         assert self._coordinator is not None
         digest = await self._in_thread(_sha256, chunk)
         deadline = self._loop.time() + self.settings.pin_wait_s
@@ -641,8 +653,9 @@ class PayloadService:
         self._wake.set()
 
     async def run(self) -> None:
-        """Keeps this disk free of what nobody needs, and with a replica as its table says. Never returns; an error in
-        it ends the node."""
+        """Delete unused files and, on a replica, fetch missing payloads. Never returns, and an error stops
+        the node.
+        """
         swept_at = tick_at = self._loop.time()
         while True:
             progress = False
@@ -666,7 +679,7 @@ class PayloadService:
                     await self._wake.wait()
 
     def _follow_table(self) -> None:
-        """Take note of what has become stored, and unlink what was deleted."""
+        """Note newly stored payloads that are missing here, and unlink the files of deleted ones."""
         assert self._coordinator is not None
         table = self._coordinator.payloads
         if self._scan_wanted:
@@ -685,8 +698,8 @@ class PayloadService:
         for name, chunks in dropped:
             self._backlog.pop(name, None)
             self._recent.pop(name, None)
-            # No thread between the look and the unlink: a pin that is applied later finds the file gone, and a chunk
-            # that is on its way to this disk has a row.
+            # Do not yield between the check and the unlink. A pin that is applied later then finds the file gone, and
+            # any chunk that is being written has a row.
             for digest in (name, *split_hashes(chunks)):
                 if self.store.has(digest) and not table.needs(digest):
                     self.store.delete(digest)
@@ -696,7 +709,7 @@ class PayloadService:
         return all(self.store.has(digest) for digest in split_hashes(chunks))
 
     async def _catch_up(self) -> bool:
-        """Fetch a few of those that are missing here, the latest first. False: none could be fetched."""
+        """Fetch a few missing payloads, newest first, and return whether any succeeded."""
         assert self._coordinator is not None
         progress = False
         names = [*reversed(self._recent), *self._backlog][: self.settings.transfers_max]
@@ -720,8 +733,10 @@ class PayloadService:
         return progress
 
     async def sweep(self) -> int:
-        """Unlink what nobody needs and what is not young; how many objects that were. Without a replica objects are a
-        cache, which makes room for itself."""
+        """Delete old, unused files, and return the number of deleted objects.
+
+        On a node without a replica, the objects are a cache with its own eviction, and are not touched.
+        """
         self.outbox.sweep(self.settings.left_age_s)
         remove_files(self.spool, age_s=self.settings.left_age_s)
         if self._coordinator is None:
@@ -729,8 +744,11 @@ class PayloadService:
         return self._unlink_orphans(await self._in_thread(self.store.older_than, self.settings.orphan_age_s))
 
     async def scrub(self) -> None:
-        """Unlink young orphans too: a snapshot does not tell which payloads were deleted. Each file came after its pin,
-        so behind the barrier the table knows all that are listed before it. Raises NotLeader, Unavailable."""
+        """Delete all orphaned objects, even recent ones, because a snapshot does not list deleted payloads.
+
+        Each file is written after its pin, so after the barrier the table covers every file that was listed before it.
+        Raises `NotLeader` or `Unavailable`.
+        """
         assert self._coordinator is not None
         found = await self._in_thread(self.store.older_than, float("-inf"))
         await self._coordinator.read_barrier()
@@ -754,8 +772,10 @@ class PayloadService:
     async def _call_leader(
         self, method: str, payload: bytes, *, final: tuple[type[ThaiyyalError], ...] = ()
     ) -> bytes:
-        """The leader's answer, whoever leads; asked again for `leader_wait_s`. Then Unavailable, whether or not it had
-        an effect: it may be asked once more."""
+        """Call the leader, retrying for `leader_wait_s`.
+
+        It then raises `Unavailable` even if the call took effect, because these calls are safe to repeat.
+        """
         try:
             return await self._leader_client.call(
                 method, payload, patience_s=self.settings.leader_wait_s, repeatable=True, final=final
@@ -785,7 +805,7 @@ def _decoded(decode: Callable[[bytes], T], payload: bytes) -> T:
 
 
 async def _run_all(works: Iterable[Awaitable[None]]) -> None:
-    """All of them; the first error cancels the others and is raised as it is."""
+    """Await all concurrently. The first error cancels the others and is raised unwrapped."""
     tasks = [asyncio.ensure_future(work) for work in works]
     if not tasks:
         return

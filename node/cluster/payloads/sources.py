@@ -1,4 +1,4 @@
-"""Where the bytes of a payload come from while it is stored: memory, or a file that nobody changes."""
+"""Sources of a payload's bytes while it is being stored: memory, or a file that does not change."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from node.values.references import CHUNK_BYTES, PayloadManifest, count_chunks, m
 
 
 class PayloadSource(Protocol):
-    """Both methods block."""
+    """Provides a value in chunks. Both methods block."""
 
     def manifest(self) -> PayloadManifest:
-        """Of the whole value."""
+        """Compute the manifest of the whole value."""
         ...
 
     def chunk(self, number: int) -> bytes:
-        """Piece `number` of the manifest. Raises OSError."""
+        """Return the chunk with this index. Raises `OSError`."""
         ...
 
 
@@ -27,11 +27,11 @@ class BytesSource:
         self._data = data
 
     def manifest(self) -> PayloadManifest:
-        """See Source."""
+        """See `PayloadSource`."""
         return manifest_of(self.chunk(number) for number in range(count_chunks(len(self._data))))
 
     def chunk(self, number: int) -> bytes:
-        """See Source."""
+        """See `PayloadSource`."""
         return self._data[number * CHUNK_BYTES : (number + 1) * CHUNK_BYTES]
 
 
@@ -42,12 +42,12 @@ class FileSource:
         self._path = path
 
     def manifest(self) -> PayloadManifest:
-        """See Source."""
+        """See `PayloadSource`."""
         count = count_chunks(self._path.stat().st_size)
         return manifest_of(self.chunk(number) for number in range(count))
 
     def chunk(self, number: int) -> bytes:
-        """See Source."""
+        """See `PayloadSource`."""
         with self._path.open("rb") as file:
             file.seek(number * CHUNK_BYTES)
             return file.read(CHUNK_BYTES)

@@ -1,11 +1,10 @@
-"""Objects on one disk, each under the SHA-256 of its bytes: chunks of payloads, and their manifests.
+"""A content-addressed store on one disk, which holds payload chunks and manifests under their SHA-256.
 
-    <directory>/objects/ab/abcdef…   complete objects, synced before anybody is told
-    <directory>/partial/             being written; emptied at the start
+    <directory>/objects/ab/abcdef…   complete objects, synced before they are acknowledged
+    <directory>/partial/             objects that are being written; emptied at startup
 
-An object is written beside, synced, renamed and its directory synced: it is there whole, or not at all. What a broken
-disk makes of it is noticed when it is read, by its hash: then it is removed, and fetched again from elsewhere.
-Methods block; several threads may call them at once.
+Writes are atomic: a temporary file is synced and renamed, and then its directory is synced. Reads verify the hash. A
+corrupt object is deleted, so that it is fetched again from another node. The methods block, and are thread-safe.
 """
 
 from __future__ import annotations
@@ -29,25 +28,25 @@ from node.values.references import HASH_BYTES, object_path
 log = logging.getLogger(__name__)
 
 DISK_RESERVE_BYTES: Final = 256 * 1024 * 1024
-"""Left free for the log and the stores: without them nothing goes on."""
+"""The disk space that is left free for the log and the stores, without which the node cannot work."""
 OBJECT_BYTES_MAX: Final = 4 * 1024 * 1024
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
 
 class ObjectDamaged(Exception):
-    """What was on the disk was not what had been written; it was removed."""
+    """An object on disk did not match its hash, and was deleted."""
 
 
 class StoredObject(NamedTuple):
-    """One line of the listing."""
+    """The metadata of one stored object."""
 
     hash: bytes
     size: int
-    used_at: float  # wall time of its last put or get_and_touch
+    used_at: float  # wall time of the last `put`, or `get` with `touch`
 
 
 class ObjectStore:
-    """Owner of a directory."""
+    """Manages the objects in one directory."""
 
     def __init__(
         self,
@@ -58,8 +57,11 @@ class ObjectStore:
         sync: bool = True,
         readers: int | None = None,
     ) -> None:
-        """Reads what is there: about 1 s per 100,000 objects. `sync=False` for a cache that may be lost; `readers`: a
-        group that may read objects whose names it knows, and list none."""
+        """Scan the directory, which takes about one second per 100,000 objects.
+
+        Use `sync=False` for a cache that may be lost. `readers` is an OS group that may read objects by name, but not
+        list them.
+        """
         self._readers = readers
         self._objects = directory / "objects"
         self._partial = directory / "partial"
@@ -78,18 +80,18 @@ class ObjectStore:
 
     @property
     def bytes_stored(self) -> int:
-        """Of all objects."""
+        """The total size of all objects."""
         return self._bytes
 
     def __len__(self) -> int:
         return len(self._sizes)
 
     def has(self, digest: bytes) -> bool:
-        """Without a look at the disk."""
+        """Return whether the object is in the index, without accessing the disk."""
         return digest in self._sizes
 
     def verify(self, digest: bytes) -> bool:
-        """`has`, with a look whether the file is there in its full length."""
+        """Return whether the object's file exists and has the expected size."""
         size = self._sizes.get(digest)
         if size is None:
             return False
@@ -102,8 +104,10 @@ class ObjectStore:
         return False
 
     def put(self, data: bytes) -> bytes:
-        """Durable when it returns; its hash. An object that is there is written again, so that the time it takes tells
-        no tenant what others have stored. Raises StorageFull, OSError."""
+        """Store an object durably and return its hash. Raises `StorageFull` or `OSError`.
+
+        An existing object is written again, so that timing does not reveal what other tenants have stored.
+        """
         if len(data) > OBJECT_BYTES_MAX:
             raise ValueError(f"an object has up to {OBJECT_BYTES_MAX} bytes, not {len(data)}")
         digest = hashlib.sha256(data).digest()
@@ -137,10 +141,11 @@ class ObjectStore:
             )
 
     def _share_all(self, directory: Path, readers: int) -> None:
-        """Objects that were stored before there were such readers; a look at one directory when there were."""
+        """Give the group access to existing objects. If that was already done, this costs one `stat`."""
         if self._objects.stat().st_gid == readers:
             return
-        for folder in (directory, *self._objects.iterdir(), self._objects):  # the mark comes last
+        # `objects` comes last, as it signals completion
+        for folder in (directory, *self._objects.iterdir(), self._objects):
             for path in folder.iterdir() if folder.parent == self._objects else ():
                 _share(path, readers, 0o640)
             _share(folder, readers, 0o710)
@@ -168,7 +173,7 @@ class ObjectStore:
                 _sync_directory(self._objects)
 
     def get(self, digest: bytes, *, touch: bool = False) -> bytes | None:
-        """The object, None if it is not here. Raises ObjectDamaged, once: it is then not here any more."""
+        """Return the object, or None if it is missing. A corrupt object raises `ObjectDamaged` and is deleted."""
         path = self._path(digest)
         try:
             data = path.read_bytes()
@@ -187,21 +192,21 @@ class ObjectStore:
         return data
 
     def delete(self, digest: bytes) -> None:
-        """Not here any more; a crash may bring it back. Unknown: nothing."""
+        """Delete an object if it exists. The deletion is not synced, so a crash may undo it."""
         self._path(digest).unlink(missing_ok=True)
         self._forget(digest)
 
     def objects(self) -> list[bytes]:
-        """The hashes of all that is here."""
+        """Return the hashes of all objects."""
         with self._lock:
             return list(self._sizes)
 
     def oldest(self) -> list[StoredObject]:
-        """All that is here by time of use, oldest first; reads the directories."""
+        """Scan the directories and return all objects, least recently used first."""
         return sorted(self._scan(), key=lambda entry: entry.used_at)
 
     def older_than(self, age_s: float) -> set[bytes]:
-        """What was put, or used with `touch`, longer ago."""
+        """Return the hashes of the objects that were last written or touched more than `age_s` ago."""
         horizon = time.time() - age_s
         return {entry.hash for entry in self._scan() if entry.used_at < horizon}
 

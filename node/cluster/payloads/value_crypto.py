@@ -1,7 +1,7 @@
-"""Where the API node seals and opens: values and texts of one tenant, under keys that its `VaultKeeper` has.
+"""Encrypts and decrypts a tenant's values and texts on the API node, with keys from its `VaultManager`.
 
-What comes from the leader may be sealed under a key that is younger than what this node knows: then it asks once.
-What is marked opens for the caller by the leader's leave, or becomes a mask (masking.py).
+A value from the leader may use a key that this node does not know yet, in which case the keys are refreshed once.
+Classified values are decrypted only if the leader permits it, and are masked otherwise (`masking.py`).
 """
 
 from __future__ import annotations
@@ -42,33 +42,33 @@ from node.values.encryption import DecryptionFailed, TenantEncryptor
 
 T = TypeVar("T")
 
-_WITH_TEXTS: Final = (str, Struct, list, dict)  # a union that is made for each field costs more than the look
+_WITH_TEXTS: Final = (str, Struct, list, dict)  # building a union per field would cost more than the check
 
 
 def callers_tenant() -> str:
-    """Whose things a request sees and changes."""
+    """Return the current caller's tenant, or the default tenant if there is no caller."""
     caller = current_caller()
     return caller.tenant if caller is not None else DEFAULT_TENANT
 
 
 class ValueCrypto:
-    """The API node's side of sealing."""
+    """Encrypts incoming values and decrypts outgoing ones on the node that serves an API request."""
 
     def __init__(self, vault: VaultManager, level: Callable[[], int] = lambda: LEVEL) -> None:
-        """`level`: the feature level of the cluster, as far as this node knows."""
+        """Create the instance. `level` returns the cluster feature level that this node knows."""
         self._vault = vault
         self._level = level
         self.call_leader: LeaderCaller | None = None
-        """The leader, once the engine is made."""
+        """Calls the leader. It is set when the engine is created."""
         self.can_classify: Final = vault.has_masters
 
     @property
     def has_older_members(self) -> bool:
-        """Whether release 0.1.0 has to read what enters."""
+        """Whether incoming values must be readable by release 0.1.0."""
         return self._level() < 2
 
     def for_members(self, value: bytes) -> bytes:
-        """An encoded value as all members read it. Raises RequestInvalid."""
+        """Re-encode a value if necessary, so that all members can read it. Raises `RequestInvalid`."""
         if not self.has_older_members:
             return value
         try:
@@ -77,26 +77,30 @@ class ValueCrypto:
             raise RequestInvalid(f"the value cannot be kept: {error}", status=400) from None
 
     async def encryptor_for_new(self, tenant: str | None = None) -> TenantEncryptor | None:
-        """To seal what enters; None: the tenant's values are not sealed. Raises KeyMissing, Unavailable."""
+        """Return the encryptor for incoming values, or None if the tenant has none. Raises `KeyMissing` or
+        `Unavailable`.
+        """
         return await self._vault.encryptor_for_new(callers_tenant() if tenant is None else tenant)
 
     def may_have_marks(self, tenant: str, *, or_unheard: bool = False) -> bool:
-        """Is it worth asking the leader? `or_unheard`: also if the tenant's first marks are younger than what this node
-        knows."""
+        """Return whether the tenant may have classified data, so that the leader should be queried.
+
+        With `or_unheard`, allow for a first classification that this node has not seen yet.
+        """
         return self.can_classify and (
             self._vault.has_class_key(tenant) or (or_unheard and self._level() >= 8)
         )
 
     async def class_key(self, tenant: str) -> bytes:
-        """See `VaultKeeper.ready_class_key`."""
+        """See `VaultManager.ready_class_key`."""
         return self._vault.class_key(tenant) or await self._vault.ready_class_key(tenant)
 
     async def values(self, values: Sequence[bytes], tenant: str | None = None) -> list[bytes]:
-        """Encoded values as the caller may see them. Raises KeyMissing, Unavailable."""
+        """Decrypt or mask encoded values for the caller. Raises `KeyMissing` or `Unavailable`."""
         return (await self.answer(None, values, tenant))[1]
 
     async def texts(self, found: T, tenant: str | None = None) -> T:
-        """The same of the sealed texts in a struct, list or dict."""
+        """Decrypt or mask the encrypted texts in a struct, list or dict for the caller."""
         return (await self.answer(found, (), tenant))[0]
 
     async def answer(
@@ -108,8 +112,10 @@ class ValueCrypto:
         is_own: bool = False,
         is_whole: bool = False,
     ) -> tuple[T, list[bytes]]:
-        """Both, under one record. `is_own`: see `keys_for_reader`. `is_whole`: a mask will not do, and raises
-        Forbidden."""
+        """Decrypt both the texts in `found` and the `values`, recording a single read.
+
+        See `keys_for_reader` for `is_own`. With `is_whole`, raise `Forbidden` instead of masking a value.
+        """
         tenant = callers_tenant() if tenant is None else tenant
         found, locks = (found, set()) if found is None else await self._decrypt_texts(found, tenant)
         size = sum(map(len, values))
@@ -124,7 +130,7 @@ class ValueCrypto:
         if locks and tenant_key is None:
             await self._vault.catch_up(tenant)
             tenant_key = self._vault.class_key(tenant)
-        if tenant_key is None or self.call_leader is None:  # nothing is marked, whatever it looks like
+        if tenant_key is None or self.call_leader is None:  # nothing is classified, even if it looks so
             return found, decrypted
         keys, masked = await keys_for_reader(self.call_leader, tenant, tenant_key, locks, is_own=is_own)
         if is_whole and (denied := [lock for lock in locks if not keys.can_decrypt(lock)]):
@@ -138,7 +144,7 @@ class ValueCrypto:
             raise Unavailable(f"a value cannot be opened: {error}") from None
 
     async def _decrypt_values(self, values: Sequence[bytes], size: int, tenant: str) -> list[bytes]:
-        """Opened as far as they are under keys of the tenant."""
+        """Decrypt the parts of the values that use the tenant's data keys."""
         if not await offload_if_large(
             size,
             lambda: any(ENCRYPTED_MARKER in each or ENCRYPTED_TEXT_MARKER_BYTES in each for each in values),
@@ -156,7 +162,7 @@ class ValueCrypto:
             raise Unavailable(f"a value cannot be opened: {error}") from None
 
     async def _decrypt_texts(self, found: T, tenant: str) -> tuple[T, set[KeyScope]]:
-        """The same of texts, and the locks of those that are marked."""
+        """Decrypt the texts that use the tenant's data keys, and also return the locks of classified texts."""
         encrypted: list[str] = []
 
         def note(text: str) -> str:
@@ -179,14 +185,14 @@ class ValueCrypto:
         if encryptor is None or not all(map(encryptor.has_key_for, tokens)):
             await self._vault.catch_up(tenant)
             encryptor = self._vault.encryptor(tenant)
-        if encryptor is None:  # nothing of the tenant is sealed: a step has written what looks so
+        if encryptor is None:  # the tenant has no keys; a step wrote text that looks encrypted
             return found, locks
         decrypted: T = _map_encrypted_texts(found, encryptor.decrypt_text)
         return decrypted, locks
 
 
 def _try_decrypt(values: Sequence[bytes], encryptor: TenantEncryptor | None) -> list[bytes] | None:
-    """None: it may take a key that is younger than what this node knows."""
+    """Decrypt the values, or return None if they may need a key that this node does not know yet."""
     if encryptor is None and any(ENCRYPTED_TEXT_MARKER_BYTES in value for value in values):
         return None
     try:
@@ -196,7 +202,10 @@ def _try_decrypt(values: Sequence[bytes], encryptor: TenantEncryptor | None) -> 
 
 
 def _decrypt_all(values: Sequence[bytes], encryptor: TenantEncryptor | None) -> list[bytes]:
-    """`sealer` None: nothing of the tenant is sealed, and a step has written what looks so. Raises SealBroken."""
+    """Decrypt the values. Raises `DecryptionFailed`.
+
+    Without an `encryptor`, the tenant has no keys, so text that looks encrypted was written by a step.
+    """
     if encryptor is None:
         return [replace_encrypted(value, _unknown) for value in values]
     return [encryptor.decrypt(value) for value in values]
@@ -209,10 +218,11 @@ def _unknown(body: bytes) -> bytes:
 
 
 def _map_encrypted_texts(found: Any, by: Callable[[str], str]) -> Any:
-    """With `by` of each text that has TEXT_MARK; the same object when there is none."""
+    """Apply `by` to each text that contains `ENCRYPTED_TEXT_MARKER`. Return the same object if there is none."""
     if isinstance(found, str):
         return by(found) if ENCRYPTED_TEXT_MARKER in found else found
-    if type(found) is StepView and found.error is None and found.waits_for is None:  # one of thousands
+    # fast path: there can be thousands
+    if type(found) is StepView and found.error is None and found.waits_for is None:
         return found
     if isinstance(found, Struct):
         changed = {}

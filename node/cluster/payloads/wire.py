@@ -1,4 +1,4 @@
-"""What nodes ask each other about payloads, by methods of `Calls`. New fields go to the end, with defaults."""
+"""The RPC methods and messages for payloads. Add new fields last, with defaults."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from msgspec import Struct
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.resources.payloads import PayloadView
 
-PIN: Final = "payloads.pin"  # of the leader
-STORED: Final = "payloads.stored"  # of the leader
-LOOKUP: Final = "payloads.look"  # of a node with a replica; the payload is a hash, the answer a Looked
+PIN: Final = "payloads.pin"  # served by the leader
+STORED: Final = "payloads.stored"  # served by the leader
+LOOKUP: Final = "payloads.look"  # served by a replica: hash -> PayloadLocation
 PUT: Final = "payloads.put"  # the payload's hash, then a chunk
-GET: Final = "payloads.get"  # an object's hash; the answer is the object
-RELAY: Final = "payloads.relay"  # of a node of the same region: a RelayCall; the answer is the chunk
+GET: Final = "payloads.get"  # object hash -> object
+RELAY: Final = "payloads.relay"  # served within a region: RelayCall -> chunk
 
 
 class PinCall(Struct, array_like=True, frozen=True):
-    """`chunks` one after the other."""
+    """A request to pin a payload. `chunks` is the concatenation of its chunk hashes."""
 
     size: int
     head: int
@@ -29,14 +29,14 @@ class PinCall(Struct, array_like=True, frozen=True):
 
 
 class PinResponse(Struct, array_like=True, frozen=True):
-    """`voters`: who is to have the chunks."""
+    """A pinned payload, and the voters to send its chunks to."""
 
     view: PayloadView
     voters: list[str]
 
 
 class StoredCall(Struct, array_like=True, frozen=True):
-    """`holders` have it on disk."""
+    """A report that the `holders` have the payload on disk."""
 
     hash: bytes
     keep_s: float
@@ -44,7 +44,7 @@ class StoredCall(Struct, array_like=True, frozen=True):
 
 
 class PayloadLocation(Struct, array_like=True, frozen=True):
-    """A payload and where it is."""
+    """A payload's metadata and manifest, and the voters to fetch it from."""
 
     view: PayloadView
     manifest: bytes
@@ -52,7 +52,7 @@ class PayloadLocation(Struct, array_like=True, frozen=True):
 
 
 class RelayCall(Struct, array_like=True, frozen=True):
-    """A chunk of a payload, which the node that is asked fetches from these voters if it has to, and keeps."""
+    """A request for a chunk. If the relay lacks it, it fetches it from `voters` and stores it."""
 
     hash: bytes
     chunk: bytes

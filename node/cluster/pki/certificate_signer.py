@@ -1,8 +1,8 @@
-"""Certificates of nodes: who signs them, and how the key of the cluster's CA gets to the voters.
+"""Signs node certificates, and distributes the key of the cluster's CA to the voters.
 
-The key is on the disks of the voters only, so that any one of them may be lost and nodes can still join. A node that
-has become a voter asks the leader for it over their mutual TLS; nobody else is given it, nor is a witness. While a
-CA is replaced there are two keys, and the replicated state says which one signs.
+Every full voter stores the key, so nodes can still join after any one voter is lost. A new voter fetches it over mutual
+TLS. Witnesses and non-voters never get it. During a CA rotation there are two keys, and the replicated state says which
+one signs.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from node.sites import site_of
 log = logging.getLogger(__name__)
 
 ADMIT: Final = "join.admit"
-ADMIT_WITNESS: Final = "join.admit_witness"  # the same; a leader that knows no witnesses does not answer it
+ADMIT_WITNESS: Final = "join.admit_witness"  # separate, so that a leader without witness support rejects it
 SIGN: Final = "join.sign"
 CA_KEY: Final = "join.ca_key"
 _TIMEOUT_S: Final = 15.0
@@ -53,7 +53,9 @@ class _SignRequest(Struct, frozen=True):
 
 
 class CertificateSigner:
-    """One node's part in joins and renewals. Without `members` (no replica here) it only passes questions on."""
+    """Handles joins and renewals on one node. A node without a replica has no `members`, and only forwards
+    requests.
+    """
 
     def __init__(
         self,
@@ -67,8 +69,11 @@ class CertificateSigner:
         barrier: Callable[[], Awaitable[None]] | None = None,
         life_s: float = CERTIFICATE_DAYS * 86400.0,
     ) -> None:
-        """`voters`: ids of those with a vote, as the log here knows them, but for witnesses. `barrier`: returns when
-        everything that was accepted before is known here. `life_s`: of the certificates signed here."""
+        """Create the signer.
+
+        `voters` returns the ids of the voters in the local log, excluding witnesses. `barrier` returns once the replica
+        has all earlier writes. `life_s` is the lifetime of the certificates that this node signs.
+        """
         self.life_s = life_s
         self._identity_manager = keeper
         self._calls = calls
@@ -78,7 +83,7 @@ class CertificateSigner:
         self._trust = trust
         self._barrier = barrier
         self._authorities: dict[bytes, CertificateAuthority] = {}  # by CA certificate
-        self._stored: set[bytes] = set()  # those whose keys are on the disk here
+        self._stored: set[bytes] = set()  # the CAs whose keys are on this disk
         self._load()
         keeper.add_listener(self._identity_changed)
         if members is not None:
@@ -88,25 +93,27 @@ class CertificateSigner:
 
     @property
     def has_key(self) -> bool:
-        """Can this node sign?"""
+        """Whether this node has the key of the signing CA."""
         return self.ca_cert() in self._authorities
 
     def holds(self, ca_cert: bytes) -> bool:
-        """Is the key of this CA here?"""
+        """Return whether this node has the key of the given CA."""
         return ca_cert in self._authorities
 
     def stored_fingerprints(self) -> list[bytes]:
-        """Names of the CAs whose keys are on the disk here."""
+        """Return the fingerprints of the CAs whose keys are on this node's disk."""
         return sorted(map(trust_fingerprint, self._stored))
 
     def make_authority(self) -> bytes:
-        """A new CA for the cluster: its certificate (PEM). Its key is in memory until this node trusts it."""
+        """Create a new CA and return its PEM certificate. Its key stays only in memory until this node
+        trusts the CA.
+        """
         made = CertificateAuthority.create(self._identity_manager.identity.cluster_id)
         self._authorities[made.ca_cert] = made
         return made.ca_cert
 
     def ca_cert(self) -> bytes:
-        """The CA (PEM) that signs now; join tokens carry its fingerprint."""
+        """Return the PEM certificate of the signing CA. Join tokens contain its fingerprint."""
         return self._trust().authority.now or self._identity_manager.identity.ca_cert
 
     def _load(self) -> None:
@@ -118,7 +125,7 @@ class CertificateSigner:
                 self._stored.add(ca_cert)
 
     def _identity_changed(self, before: NodeIdentity, now: NodeIdentity) -> None:
-        """The key of a CA that is trusted no more went with it."""
+        """Drop the keys of CAs that are no longer trusted."""
         for gone in {before.ca_cert, *before.also_trusted} - {now.ca_cert, *now.also_trusted}:
             self._authorities.pop(gone, None)
             self._stored.discard(gone)
@@ -126,7 +133,7 @@ class CertificateSigner:
     # ---- for JoinServer ---------------------------------------------------------------------------------------
 
     async def admit(self, admission: JoinAdmission) -> None:
-        """Let the leader decide. Raises what it raises; Unavailable without a leader."""
+        """Forward an admission to the leader. Raises the leader's error, or `Unavailable` if there is no leader."""
         payload = msgspec.msgpack.encode(
             _Admission(admission.token_hash, admission.key_hash, admission.request)
         )
@@ -139,7 +146,7 @@ class CertificateSigner:
             raise
 
     async def sign(self, csr: bytes, node_id: str) -> bytes:
-        """A certificate for an admitted node: from here, or from somebody who can."""
+        """Request a certificate for an admitted node from the leader."""
         payload = msgspec.msgpack.encode(_SignRequest(csr, node_id))
         return await self._calls.call(await self._watch.wait(_TIMEOUT_S), SIGN, payload, timeout_s=_TIMEOUT_S)
 
@@ -153,12 +160,14 @@ class CertificateSigner:
         return await self._sign(request.csr, member)
 
     async def _on_renew(self, caller: str, payload: bytes) -> bytes:
-        """For whoever is at the other end of the link, and nobody else."""
+        """Issue a certificate for the calling node. It cannot request one for another node."""
         return await self._sign(_decode(payload, RenewalRequest).csr, await self._member(caller))
 
     async def _member(self, node_id: str) -> ClusterMember:
-        """By the newest list: a replica that lags behind would certify who was removed. Raises NotFound; Unavailable
-        when nobody can say."""
+        """Look up a member after a read barrier, because a lagging replica could certify a removed node.
+
+        Raises `NotFound`, or `Unavailable` if the barrier fails.
+        """
         assert self._members is not None
         if self._barrier is not None:
             await self._barrier()
@@ -169,7 +178,7 @@ class CertificateSigner:
 
     async def _sign(self, csr: bytes, member: ClusterMember) -> bytes:
         if self._identity_manager.identity.is_external:
-            return b""  # of the operator's own PKI; the node has it
+            return b""  # the node already has one from the external PKI
         ca_cert = self.ca_cert()
         if ca_cert not in self._authorities:
             await self._fetch_key(ca_cert)
@@ -179,7 +188,7 @@ class CertificateSigner:
         )
 
     async def _on_ca_key(self, caller: str, payload: bytes) -> bytes:
-        """`payload`: the name of a CA."""
+        """Give a full voter the key of the CA whose fingerprint is `payload`."""
         if self._barrier is not None:
             await self._barrier()
         if caller not in self._voters():
@@ -198,14 +207,13 @@ class CertificateSigner:
     # ---- as a voter -------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Until cancelled: once this node votes, see that it has the key."""
+        """Fetch the CA keys whenever this node is a voter and lacks them, until cancelled."""
         while True:
             await self.ensure_keys_stored()
             await until_beat(_CHECK_INTERVAL_S)
 
     async def ensure_keys_stored(self) -> None:
-        """While this node votes: have the keys of the CAs that sign, now or next, on the disk here. What cannot be
-        had now is asked for again by `run`."""
+        """Store the keys of the current and the next CA if this node is a voter. `run` retries failures."""
         identity = self._identity_manager.identity
         lacking = [each for each in (identity.ca_cert, *identity.also_trusted) if not self._is_stored(each)]
         if not lacking or identity.is_external or identity.node_id not in self._voters():
@@ -225,7 +233,7 @@ class CertificateSigner:
         return ca_cert in self._authorities and ca_cert in self._stored
 
     async def _ensure_stored(self, ca_cert: bytes) -> None:
-        """On the disk here, whoever has made it."""
+        """Store a CA's key on disk, fetching it first if another node created it."""
         authority = self._authorities.get(ca_cert)
         if authority is None:
             await self._fetch_key(ca_cert)
@@ -233,7 +241,7 @@ class CertificateSigner:
             await self._store(authority)
 
     async def _fetch_key(self, ca_cert: bytes) -> None:
-        """From any voter that has it, onto the disk here. Raises Unavailable."""
+        """Fetch a CA's key from any voter that has it, and store it. Raises `Unavailable`."""
         failure: ThaiyyalError = Unavailable("no other voter could be asked for the key of the CA")
         for voter in sorted(self._voters(), key=lambda voter: voter != self._watch.leader_id):
             if voter == self._identity_manager.identity.node_id:
@@ -252,7 +260,7 @@ class CertificateSigner:
     async def _store(self, authority: CertificateAuthority) -> None:
         try:
             await self._identity_manager.save_ca_key(authority.key_pem())
-        except OSError as error:  # a full disk, which may pass
+        except OSError as error:  # a full disk may be temporary
             raise Unavailable(
                 f"this node cannot keep the key of the CA, so it signs nothing: {error.strerror or error}"
             ) from error
@@ -260,12 +268,12 @@ class CertificateSigner:
 
 
 def witness_too_early() -> RequestInvalid:
-    """Beside members of an earlier release."""
+    """Return the error for a witness that joins while some members run an older release."""
     return RequestInvalid(WITNESS_TOO_EARLY, code="witness_too_early", status=409)
 
 
 def decode_admission(payload: bytes) -> tuple[bytes, ClusterMember]:
-    """(token hash, member) of a question ADMIT. Raises RequestInvalid."""
+    """Decode an `ADMIT` request into (token hash, member). Raises `RequestInvalid`."""
     admission = _decode(payload, _Admission)
     request = admission.request
     member = ClusterMember(

@@ -1,14 +1,14 @@
-"""How a CA and gossip's keys are replaced without a node being cut off: the next step, and whom it waits for. Pure.
+"""Pure rules for rotating the CA and the gossip keys without disconnecting any node.
 
-The steps are in node/coordinator/state/trust.py. Whoever leads looks at what the members have said of themselves, and
-takes the next step when all that count are ready for it:
+node/coordinator/state/cluster/trust.py defines the steps. The leader takes the next step when the members' reports show
+that they are ready:
 
-- of the CA every member counts, also one that is away: without the new CA it could not come back. Unless the operator
-  is in a hurry: then only those that are up;
-- of gossip's keys those that are up, and after `patience_over` nobody: who comes back with old keys only is given the
-  new ones by any node, over mutual TLS;
-- before a new CA signs, a majority of the voters has its key on disk, and every voter that is up. Witnesses get no
-  key. In a hurry those that are up count for that majority: a region may be lost just then.
+- A CA rotation waits for every member, because an absent one could not return without the new CA. If the operator
+  forces it (`hurry`), it waits only for live members.
+- A gossip key rotation waits for live members, and for none after `patience_over`. A node that returns with old keys
+  gets the new ones from any peer over mutual TLS.
+- Before a new CA signs, every live voter and a majority of all voters must have its key on disk. Witnesses get no key.
+  With `hurry`, live witnesses count towards the majority, because a region may be down.
 """
 
 from __future__ import annotations
@@ -23,22 +23,22 @@ from node.coordinator.state.cluster.trust import RotationRing, Trust
 
 
 def trust_fingerprint(secret_or_certificate: bytes) -> bytes:
-    """What a key or a certificate is called in reports and in the replicated state."""
+    """Return the SHA-256 that identifies a key or certificate in reports and in the replicated state."""
     return hashlib.sha256(secret_or_certificate).digest()
 
 
 class TrustReport(NamedTuple):
-    """What a node said of itself last; names as `name_of` gives them."""
+    """A node's latest report of its trust data. Keys and CAs are given by `trust_fingerprint`."""
 
     authorities: tuple[bytes, ...] = ()  # CAs that it trusts
     issuer: bytes = b""  # the CA of its certificate
-    gossip: tuple[bytes, ...] = ()  # keys that it accepts; it seals with the first
+    gossip: tuple[bytes, ...] = ()  # keys that it accepts; it encrypts with the first
     held: tuple[bytes, ...] = ()  # CAs whose keys it has
-    expires_at: float = 0.0  # its certificate
+    expires_at: float = 0.0  # expiry of its certificate
 
 
 class MemberTrustState(NamedTuple):
-    """One member, as the leader sees it now. `standing`: None when it has not told this leader."""
+    """One member as the leader sees it. `report` is None if it has not reported to this leader."""
 
     id: str
     up: bool
@@ -48,7 +48,7 @@ class MemberTrustState(NamedTuple):
 
 
 def next_step(trust: Trust, members: Sequence[MemberTrustState], *, patience_over: bool) -> Trust | None:
-    """What should be so next; None: wait, or nothing is being replaced."""
+    """Return the next trust state, or None if no rotation is running or ready to advance."""
     gossip, authority = trust.gossip, trust.authority
     if (gossip.next or gossip.before) and (patience_over or not without_gossip_key(trust, members)):
         gossip = gossip.switch() if gossip.next else gossip.finish()
@@ -61,12 +61,12 @@ def next_step(trust: Trust, members: Sequence[MemberTrustState], *, patience_ove
 
 
 def is_rotating(ring: RotationRing) -> bool:
-    """Is it being replaced, or about to be?"""
+    """Return whether a rotation is running or pending."""
     return bool(ring.next or ring.before or ring.again)
 
 
 def without_gossip_key(trust: Trust, members: Sequence[MemberTrustState]) -> list[str]:
-    """Members that are up and have not done what the present step of gossip's keys is for."""
+    """Return the live members that have not completed the current step of the gossip key rotation."""
     return [member.id for member in members if member.up and not _has_gossip_key(trust.gossip, member.report)]
 
 
@@ -77,7 +77,7 @@ def _has_gossip_key(ring: RotationRing, report: TrustReport | None) -> bool:
 
 
 def without_authority(trust: Trust, members: Sequence[MemberTrustState]) -> list[str]:
-    """Members that the replacement of the CA waits for now; [] also when none is going on."""
+    """Return the members that the CA rotation is waiting for, or [] if none is running."""
     ring = trust.authority
     if not ring.next and not ring.before:
         return []
@@ -106,7 +106,7 @@ def _has_authority(ring: RotationRing, wanted: bytes, report: TrustReport | None
 
 
 def explain(trust: Trust, members: Sequence[MemberTrustState]) -> str:
-    """One line for people: what is being replaced and who lacks it; "" when nothing is."""
+    """Describe in one line the running rotation and the members that block it, or return ""."""
     if not is_rotating(trust.authority):
         return "gossip's keys are being replaced" if is_rotating(trust.gossip) else ""
     away = {member.id for member in members if not member.up}

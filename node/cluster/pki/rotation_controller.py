@@ -1,7 +1,7 @@
-"""The leader's part in trust: it tells everybody what counts, and takes the steps of a replacement (rotation.py).
+"""Distributes trust data from the leader, and drives CA and gossip key rotations (see `rotation.py`).
 
-Where a replacement stands is replicated; what members have done of it they tell each new leader. A secret that nobody
-uses yet may be lost with the leader that made it: the next one makes another.
+The stage of a rotation is replicated, and members report their own progress to each new leader. A new secret that is
+not in use yet may be lost with its leader. The next leader then generates another.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_S: Final = 1.0
 GOSSIP_PATIENCE_S: Final = 2.0
-"""For a member that is up and does not take a new gossip key; it can ask for it later."""
+"""The time to wait for a live member to accept a new gossip key. It can still fetch the key later."""
 KEY_PATIENCE_S: Final = 10.0
-"""For the key of a CA that another leader has made, to come from a voter that has it."""
+"""The time to wait for a voter to supply the key of a CA that an earlier leader created."""
 HOLD_S_MAX: Final = 30.0
 
 
 class TrustStateStore(Protocol):
-    """`node.coordinator.coordinator.Coordinator`."""
+    """The methods of `node.coordinator.coordinator.Coordinator` that read and write the replicated trust state."""
 
     def members(self) -> list[ClusterMember]: ...
 
@@ -56,7 +56,7 @@ class TrustStateStore(Protocol):
 
 
 class RotationController:
-    """On every node with a replica; of use while it leads. `run` in a task of the owner."""
+    """Drives rotations while this node leads. Every node with a replica has one, and calls `run` in a task."""
 
     def __init__(
         self,
@@ -77,9 +77,7 @@ class RotationController:
         self._voters = voters
         self._cluster_time = cluster_time
         self._clock = clock or asyncio.get_running_loop().time
-        self._new_gossip_keys: dict[
-            bytes, bytes
-        ] = {}  # gossip keys of this leader, by name, until they are on its disk
+        self._new_gossip_keys: dict[bytes, bytes] = {}  # generated here, by fingerprint, until stored on disk
         self._reports: dict[str, TrustReport] = {}
         self._since = (Trust(), 0.0)
         self._changed = asyncio.Event()
@@ -87,12 +85,12 @@ class RotationController:
         calls.serve(FOLLOW, self._on_follow)
 
     def changed(self) -> None:
-        """The replicated state has another trust, or other members: whoever waits for it is answered."""
+        """Wake the waiting long polls after the replicated trust state or the members have changed."""
         self._changed.set()
         self._changed = asyncio.Event()
         self._news.set()
 
-    # ---- everybody follows --------------------------------------------------------------------------------------
+    # ---- long polls of the members -------------------------------------------------------------------------
 
     async def _on_follow(self, caller: str, payload: bytes) -> bytes:
         request = decode(payload, TrustPoll)
@@ -111,7 +109,7 @@ class RotationController:
                 while self._coordinator.trust().revision == request.revision:
                     await self._changed.wait()
         except TimeoutError:
-            pass  # nothing new is an answer as well: the caller tells us again how it stands
+            pass  # respond anyway, so that the caller reports its state again
         self._check_leading()
         return encode(self._trust_bundle(request.revision))
 
@@ -127,7 +125,7 @@ class RotationController:
             raise Unavailable("the leader has to be told the gossip key in use itself")
         removed: list[str] = []
         if trust.revision != known_revision:
-            # Of our own CA the certificates of earlier ones have ended; how long others live is not ours to know.
+            # Built-in certificates of nodes that were removed earlier have expired. External lifetimes are unknown.
             since = 0.0 if identity.is_external else self._cluster_time() - 2 * self._signing.life_s
             removed = self._coordinator.removed_since(since, REMOVED_MAX)
         return TrustBundle(
@@ -146,7 +144,7 @@ class RotationController:
     # ---- steps --------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Until cancelled: while this node leads, go on with what is being replaced, whoever began it."""
+        """Advance any rotation while this node leads, even one that another leader started. Runs until cancelled."""
         while True:
             self._news.clear()
             if not self._leads():
@@ -176,7 +174,7 @@ class RotationController:
             gossip = self._next_gossip(gossip)
         lost = authority.next and not self._signing.holds(authority.next) and waited_s > KEY_PATIENCE_S
         if self._identity_manager.identity.is_external:
-            authority = replace(authority, again=False)  # whom an own PKI certifies is its operator's affair
+            authority = replace(authority, again=False)  # the operator manages an external PKI
         elif not authority.before and (authority.again or lost):
             authority = self._next_authority(authority)
         if (gossip, authority) != (trust.gossip, trust.authority):
@@ -212,10 +210,10 @@ class RotationController:
         made = self._signing.make_authority()
         return replace(ring, now=ring.now or self._identity_manager.identity.ca_cert).begin(made)
 
-    # ---- what operators ask -------------------------------------------------------------------------------------
+    # ---- admin requests ------------------------------------------------------------------------------------
 
     async def replace_ca(self, *, finish: bool) -> str:
-        """Begin, or go on without members that are away; where it stands. Asked twice it is one replacement."""
+        """Start a CA rotation unless one is running, and describe its progress. `finish` skips absent members."""
         trust = self._coordinator.trust()
         if self._identity_manager.identity.is_external:
             raise Conflict(
@@ -234,17 +232,17 @@ class RotationController:
         return self.explain()
 
     async def replace_gossip_keys(self) -> str:
-        """Begin; a replacement that is going on goes on."""
+        """Start a gossip key rotation unless one is running, and describe its progress."""
         trust = self._coordinator.trust()
         if not trust.gossip.next and not trust.gossip.before:
             ring = self._next_gossip(trust.gossip)
             await self._commit_step(replace(trust, revision=trust.revision + 1, gossip=ring))
         return self.explain()
 
-    # ---- looking ------------------------------------------------------------------------------------------------
+    # ---- status --------------------------------------------------------------------------------------------
 
     def member_states(self) -> list[MemberTrustState]:
-        """Every member with what it said last."""
+        """Return every member with its latest trust report."""
         voters = self._voters()
         return [
             MemberTrustState(
@@ -258,12 +256,12 @@ class RotationController:
         ]
 
     def expires_at(self, node_id: str) -> float | None:
-        """When a member's certificate ends; None when it has not said so."""
+        """Return when a member's certificate expires, or None if it has not reported."""
         report = self._reports.get(node_id)
         return report.expires_at if report is not None else None
 
     def explain(self) -> str:
-        """What is being replaced, and who holds it up; "" when nothing is."""
+        """Describe the running rotation and the members that block it, or return ""."""
         return explain(self._coordinator.trust(), self.member_states())
 
 

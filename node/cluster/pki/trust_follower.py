@@ -1,10 +1,10 @@
-"""Each node follows what its leader says of trust: certificates of CAs, gossip's keys, who was removed.
+"""Syncs a node's trust data from the leader: CA certificates, gossip keys and removed nodes.
 
-One question waits at the leader and is answered when something changes, so a revocation is everywhere within a round
-trip. What was told is on the disk before it is reported as done. The same loop renews the node's own certificate.
+The node long-polls the leader, so a revocation reaches all nodes within one round trip. Changes are stored on disk
+before they are acknowledged. The same loop renews the node's own certificate.
 
-A node that was away while gossip's keys were replaced hears nothing from anybody and finds no leader. It asks the
-addresses that it remembers, over mutual TLS: whoever is there tells it the keys.
+A node that was down during a gossip key rotation cannot read gossip and finds no leader. It then fetches the keys over
+mutual TLS from any peer whose address it remembers.
 """
 
 from __future__ import annotations
@@ -43,24 +43,24 @@ from node.identity.renewal import is_overdue, renewal_at, retry_s
 log = logging.getLogger(__name__)
 
 HOLD_S: Final = 10.0
-"""A question waits so long at the leader, if nothing changes and no other node is elected."""
+"""The duration of a long poll if nothing changes and no other leader is elected."""
 PATIENCE_S: Final = 3.0
-"""For a leader. Twice in vain, and the remembered addresses are asked."""
+"""The time to wait for a leader. After two failures, the remembered peer addresses are tried."""
 PAUSE_S: Final = 0.5
 SERVICE_NAME_RETRY_S: Final = 600.0
-"""After a leader of an older version has signed without the name of the service: so long until the next try."""
+"""The delay before renewing again after an older leader issued a certificate without the service name."""
 _PEERS_TRIED_MAX: Final = 8
 _PEER_TIMEOUT_S: Final = 2.0
 
 
 class AddressRequester(Protocol):
-    """`PortClient.ask`."""
+    """The signature of `PortClient.post`."""
 
     async def __call__(self, address: str, path: str, body: bytes, *, answer_bytes_max: int) -> bytes: ...
 
 
 class TrustFollower:
-    """`run` in a task of the owner. The identity's keeper is told of every change."""
+    """Applies the leader's trust data to the node's `IdentityManager`. The owner calls `run` in a task."""
 
     def __init__(
         self,
@@ -75,8 +75,11 @@ class TrustFollower:
         wall: Callable[[], datetime] = lambda: datetime.now(UTC),
         rng: random.Random | None = None,
     ) -> None:
-        """`addresses`: cluster ports of other nodes. `on_removed` is told of removed nodes, at first of all whose
-        certificates may still hold. When it raises OSError or ThaiyyalError it is told again."""
+        """Create the follower. `addresses` returns the cluster ports of other nodes.
+
+        `on_removed` receives the ids of removed nodes. Its first call includes all whose certificates may still be
+        valid. It is called again if it raises `OSError` or `ThaiyyalError`.
+        """
         self._identity_manager = identity_manager
         self._watch = watch
         self._leader_client = leader_client
@@ -85,14 +88,16 @@ class TrustFollower:
         self._signing = signing
         self._on_removed = on_removed
         self._wall = wall
-        self._rng = rng or random.Random()  # noqa: S311 - of delays
+        self._rng = rng or random.Random()  # noqa: S311 - retry jitter
         self.has_synced = False
-        """Has a leader told this process who was removed? Before that it cannot know whom to tell secrets."""
-        self._revision = -1  # none that there is: the first question is answered at once, and in full
+        """Whether a leader has sent this process the removed nodes. Until then, it cannot know who may
+        receive secrets.
+        """
+        self._revision = -1  # no real revision, so the first poll gets a full response at once
         self._renew_not_before: datetime | None = None
 
     async def run(self) -> None:
-        """Until cancelled. Nothing that others say or fail to say ends it."""
+        """Poll the leader until cancelled. Bad or missing responses never end the loop."""
         failures = 0
         while True:
             try:
@@ -133,7 +138,10 @@ class TrustFollower:
         )
 
     async def _adopt(self, bundle: TrustBundle) -> None:
-        """Do what was told; the next report says that it is done. Raises ValueError, OSError, ThaiyyalError."""
+        """Apply the leader's trust data. The next poll acknowledges it.
+
+        Raises `ValueError`, `OSError` or `ThaiyyalError`.
+        """
         if not bundle.authorities or not bundle.gossip_keys:
             raise ValueError("the leader trusts nothing")
         await self._on_removed(bundle.removed)
@@ -143,7 +151,7 @@ class TrustFollower:
                 lambda now: replace(now, gossip_keys=tuple(bundle.gossip_keys))
             )
         else:
-            # Without a certificate of a CA that counts the node would be cut off by its own obedience.
+            # If this node's issuer is no longer trusted, it needs a new certificate first, or it would cut itself off.
             stranded = known.issuer() not in bundle.authorities
             key, certificate = await self._request_certificate() if stranded else (b"", b"")
             await self._identity_manager.change(
@@ -159,10 +167,12 @@ class TrustFollower:
         self._revision = bundle.revision
         self.has_synced = True
 
-    # ---- the own certificate ------------------------------------------------------------------------------------
+    # ---- certificate renewal -------------------------------------------------------------------------------
 
     def _due_at(self, identity: NodeIdentity) -> datetime:
-        """At once when another CA signs now, and when clients that call the service cannot trust the certificate."""
+        """Return when to renew the certificate: immediately if the signing CA changed or the service name
+        is missing.
+        """
         certificate = read_certificate(identity.node_cert)
         if identity.issuer() != identity.ca_cert or lacks_service_name(certificate):
             return datetime.min.replace(tzinfo=UTC)
@@ -207,8 +217,11 @@ class TrustFollower:
         )
 
     async def _request_certificate(self) -> tuple[bytes, bytes]:
-        """A new key and the leader's certificate for it, both PEM. Raises ValueError for one that does not hold now:
-        with a leader whose clock is wrong the others would soon talk to nobody."""
+        """Return a new key and a certificate for it from the leader, both as PEM.
+
+        Raises `ValueError` if the certificate is not valid now. A leader with a wrong clock would otherwise soon
+        disconnect all nodes.
+        """
         key, csr = make_key_and_csr(self._identity_manager.identity.node_id)
         signed = await self._leader_client.call(
             RENEW, encode(RenewalRequest(csr=csr)), patience_s=PATIENCE_S, repeatable=True
@@ -225,7 +238,7 @@ class TrustFollower:
     # ---- without a leader ---------------------------------------------------------------------------------------
 
     async def _fetch_keys_from_peers(self) -> None:
-        """Take gossip's keys from whoever answers; the leader, once it is found, has the last word."""
+        """Fetch the gossip keys from any peer that responds. The leader's keys replace them once it is found."""
         addresses = list(self._addresses())
         for address in self._rng.sample(addresses, min(len(addresses), _PEERS_TRIED_MAX)):
             try:
@@ -247,7 +260,7 @@ class TrustFollower:
 
 
 def _with_keys(identity: NodeIdentity, keys: list[bytes]) -> NodeIdentity:
-    """The other's keys first: what it seals with is understood there."""
+    """Add a peer's gossip keys in front, so that this node encrypts with a key that the peer knows."""
     return replace(
         identity, gossip_keys=tuple(dict.fromkeys((*keys, *identity.gossip_keys)))[:GOSSIP_KEYS_MAX]
     )

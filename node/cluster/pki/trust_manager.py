@@ -1,7 +1,7 @@
-"""Trust in one node, put together: its identity, who signs, whom it follows, and what changes with it.
+"""Connects a node's trust components: its identity, certificate signer, trust follower and rotation controller.
 
-`TrustParts` is made with the mesh, `run` when the others can be reached. What a new identity means for links and
-gossip is here and nowhere else.
+Create `TrustManager` together with the mesh, and call `run` once other nodes are reachable. Only this module applies
+identity changes to peer connections and gossip.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _RETRY_S: Final = 0.1
 
 
 class TrustManager:
-    """`signing` for joins, `rotating` for operators (None without a replica)."""
+    """Owns the trust components. `signing` serves joins, and `rotation` (None without a replica) serves operators."""
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class TrustManager:
         certificate_life_s: float,
         own_pki: OwnPki | None = None,
     ) -> None:
-        """Before the mesh listens: from then on nobody gets in of whom this node knows that he was removed."""
+        """Create the components. Do this before the mesh listens, so that known removed nodes are always rejected."""
         self._own_pki = own_pki
         self._identity_manager = identity_manager
         self._mesh = mesh
@@ -101,7 +101,7 @@ class TrustManager:
         mesh.add_route("POST", TRUST_PATH, self._serve_trust_data)
 
     async def run(self) -> None:
-        """Until cancelled; begins when the log is open."""
+        """Run the components until cancelled. Call this once the log is open."""
         self._admission.begin()
         async with asyncio.TaskGroup() as group:
             if self._coordinator is not None:
@@ -114,14 +114,14 @@ class TrustManager:
                 group.create_task(self.signing.run(), name="signing")
 
     def members_changed(self) -> None:
-        """The replica here has other members, or another trust."""
+        """Handle a change of the members or the trust state in the local replica."""
         if self._coordinator is not None:
             self.refuse(self._coordinator.removed_members())
         if self.rotation is not None:
             self.rotation.changed()
 
     def refuse(self, removed: Iterable[str]) -> None:
-        """Nobody talks to a node that was removed."""
+        """Block removed nodes in the mesh and in gossip."""
         for node_id in removed:
             if node_id not in self._refused and node_id != self._identity_manager.identity.node_id:
                 self._refused.add(node_id)
@@ -129,13 +129,15 @@ class TrustManager:
                 self._discovery.exclude(node_id)
 
     async def _on_removed(self, removed: list[str]) -> None:
-        """By the leader's word. Raises OSError when it cannot be kept for the next start."""
+        """Block and store the removed nodes that the leader reports. Raises `OSError` if they cannot be stored."""
         self.refuse(removed)
         self._open_admission()
         await self._removed_nodes.add(removed)
 
     async def _catch_up(self, coordinator: Coordinator) -> None:
-        """Whoever votes hears from the log, whether or not a question reaches the leader."""
+        """Learn the removed nodes from the Raft log, which works for a voter even if its polls do not reach
+        the leader.
+        """
         while not self._admission.is_open:
             try:
                 await coordinator.read_barrier()
@@ -162,13 +164,13 @@ class TrustManager:
             self._mesh.renew_links(self._is_trusted)
 
     def _is_trusted(self, der: bytes) -> bool:
-        """By the CAs of this moment: another may have come since the last one went."""
+        """Check a certificate against the current CAs, which may have changed again since one was dropped."""
         identity, certificate = self._identity_manager.identity, x509.load_der_x509_certificate(der)
         authorities = (identity.ca_cert, *identity.also_trusted)
         return identity.is_external or any(is_issued_by(certificate, each) for each in authorities)
 
     async def _serve_trust_data(self, request: web.Request) -> web.Response:
-        """For a node that was away while keys were replaced: it has a certificate, and finds no leader."""
+        """Send the trust data to a member that missed a key rotation and therefore finds no leader."""
         if self._mesh.caller_id(request) is None and self._mesh.tls:
             raise web.HTTPForbidden(text="only members are told")
         if not self._follower.has_synced:

@@ -1,5 +1,7 @@
-"""What nodes ask their leader about trust: what it is now, and a new certificate. msgpack maps; unknown fields are
-ignored."""
+"""The messages with which nodes fetch trust data and renew certificates.
+
+They are encoded as msgpack maps, and unknown fields are ignored.
+"""
 
 from __future__ import annotations
 
@@ -10,17 +12,17 @@ from msgspec import Struct
 
 from node.errors import RequestInvalid
 
-FOLLOW: Final = "trust.follow"  # of the leader; answered when something has changed, or after `hold_s`
-RENEW: Final = "trust.renew"  # of the leader: a certificate for who asks
-TRUST_PATH: Final = "/cluster/trust"  # of any node, for one that finds no leader
+FOLLOW: Final = "trust.follow"  # long poll of the leader; returns on a change or after `hold_s`
+RENEW: Final = "trust.renew"  # the leader issues a certificate for the caller
+TRUST_PATH: Final = "/cluster/trust"  # served by any node, for nodes that find no leader
 ANSWER_BYTES_MAX: Final = 1024 * 1024
-REMOVED_MAX: Final = 10_000  # ids in an answer: only those whose certificates may not have ended yet
+REMOVED_MAX: Final = 10_000  # ids per response; only nodes whose certificates may still be valid
 
 _T = TypeVar("_T")
 
 
 class TrustPoll(Struct, frozen=True, kw_only=True):
-    """What a node has done of what it was told. Names of keys and certificates are their SHA-256."""
+    """A poll for trust data, which reports what the node has applied. Keys and certificates are given by SHA-256."""
 
     revision: int
     authorities: list[bytes]
@@ -32,11 +34,11 @@ class TrustPoll(Struct, frozen=True, kw_only=True):
 
 
 class TrustBundle(Struct, frozen=True, kw_only=True):
-    """What a node has to know to be one of the cluster. The repr is without the keys."""
+    """The trust data that a node needs to be part of the cluster. The repr omits the keys."""
 
     revision: int
-    authorities: list[bytes]  # PEM, the one that signs first
-    gossip_keys: list[bytes]  # the sealing one first
+    authorities: list[bytes]  # PEM; the signing CA comes first
+    gossip_keys: list[bytes]  # the encryption key comes first
     removed: list[str] = []
 
     def __repr__(self) -> str:
@@ -44,7 +46,7 @@ class TrustBundle(Struct, frozen=True, kw_only=True):
 
 
 class RenewalRequest(Struct, frozen=True, kw_only=True):
-    """A new key asks for its certificate; whose, the link says."""
+    """A request to certify a new key. The peer connection identifies the node."""
 
     csr: bytes  # PEM
 
@@ -53,7 +55,7 @@ encode: Final = msgspec.msgpack.Encoder().encode
 
 
 def decode(payload: bytes, kind: type[_T]) -> _T:
-    """Raises RequestInvalid."""
+    """Decode a trust message. Raises `RequestInvalid`."""
     try:
         return msgspec.msgpack.decode(payload, type=kind)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

@@ -1,8 +1,8 @@
-"""Which region is home: the one that `--home` names, else that with most work. Pure.
+"""Chooses the home region: the one that `--home` names, or else the busiest. The module does no I/O.
 
-Work is where people's starts arrive, then slots. Where tasks run says nothing, as they prefer the leader's region. The
-choice is a row of the cluster, so an election does not move it; the leader moves it after a whole day that spoke
-against it. A new leader begins to count anew, which only makes home stay longer.
+Load is measured by where users' starts arrive, and failing that by slots. Where tasks run is no evidence, because they
+prefer the leader's region. The choice is replicated, so an election does not change it. The leader moves it only after
+a full day of evidence. A new leader restarts the count, which can only delay a move.
 """
 
 from __future__ import annotations
@@ -16,25 +16,28 @@ from node.sites import Site
 
 HOUR_S: Final = 3600.0
 HOURS: Final = 24
-"""Work that follows the sun has been everywhere by then."""
+"""The length of the observation window. It covers one full cycle of follow-the-sun load."""
 BUSY_HOURS: Final = 2
-"""The best ones of a region that is not home do not count."""
+"""The number of peak hours that are ignored for regions other than home."""
 MARGIN: Final = 1.5
-"""So many times the work of home make another region home."""
+"""The factor by which a region's load must exceed that of home to replace it."""
 STARTS_MIN: Final = 100
-"""Fewer in a day, in all regions together, say nothing. Where there never were more, slots decide."""
+"""The minimum starts per day, over all regions, that count as evidence. Until it is reached, slots decide."""
 
 
 class ConfiguredHome(NamedTuple):
-    """What the members' `--home` comes to."""
+    """The home region that results from the members' `--home` options."""
 
-    region: str  # "": nothing that could be home
+    region: str  # "" if no eligible region is named
     warnings: list[str]
 
 
 def configured_home(sites: Iterable[Site], *, eligible: frozenset[str], chosen: str) -> ConfiguredHome:
-    """`sites`: of all members. `able`: regions with a node that may lead. Of several names the most frequent counts,
-    then `chosen`, which is home so far."""
+    """Resolve the `--home` options in the sites of all members.
+
+    `eligible` holds the regions with a node that can lead. The most frequent name wins, and ties go to `chosen`, the
+    current home.
+    """
     sites = list(sites)
     named = Counter(site.home for site in sites if site.home)
     there = {site.region for site in sites}
@@ -58,15 +61,15 @@ class _Hour(NamedTuple):
 
 
 class RegionWorkload:
-    """What one leader has seen of the work of each region."""
+    """Tracks the hourly load of each region, as observed by one leader."""
 
     def __init__(self) -> None:
         self._hours: deque[_Hour] = deque(maxlen=HOURS)
-        self._began: tuple[float, Counter[str]] | None = None  # of this hour: when, and the totals then
-        self._is_busy = False  # on any day so far: then a quiet one, such as a Sunday, says nothing
+        self._began: tuple[float, Counter[str]] | None = None  # start time and totals of the current hour
+        self._is_busy = False  # once set, a quiet day such as a Sunday is no evidence
 
     def record(self, at: float, starts_total: Counter[str], slots: Mapping[str, int]) -> None:
-        """`starts_total`: that have arrived in each region, since whenever."""
+        """Record a sample. `starts_total` is the cumulative count of starts per region."""
         if self._began is None or at - self._began[0] >= HOUR_S:
             if self._began is not None:
                 self._hours.append(_Hour(starts_total - self._began[1], slots))
@@ -74,11 +77,11 @@ class RegionWorkload:
             self._began = at, starts_total
 
     def skip_hour(self) -> None:
-        """This hour is not an ordinary one."""
+        """Discard the current hour, because it is not representative."""
         self._began = None
 
     def busier_region(self, home: str, eligible: frozenset[str]) -> str:
-        """The region that has had clearly more work for a day; "": none."""
+        """Return the region that has been clearly busier than `home` for a day, or ""."""
         hours = self._hours
         if len(hours) < HOURS:
             return ""
@@ -98,7 +101,7 @@ class RegionWorkload:
 
 
 def first_home(eligible: frozenset[str], starts: Counter[str], slots: Mapping[str, int], leading: str) -> str:
-    """While there is none. In doubt the region that is `leading` stays so."""
+    """Choose the initial home. The leader's region, `leading`, wins unless another is clearly busier."""
     by = starts if sum(starts[name] for name in eligible) >= STARTS_MIN else slots
     return _clearly_most({name: by.get(name, 0) for name in eligible}, leading)
 

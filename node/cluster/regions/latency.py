@@ -1,7 +1,7 @@
-"""How far the others are: round trips from this node, those between all regions, and what they make of a commit.
+"""Tracks round-trip times to other nodes and between regions, and estimates commit latency from them.
 
-Nothing is sent to find that out: the pings of links and the probes of gossip are timed anyway. Only `table` asks, one
-node of each other region, and only when somebody wants to see it. So a cluster that rests goes on resting.
+The times come from connection pings and gossip probes, so an idle cluster gets no extra traffic. Only `table` sends
+requests, on demand, to one node in each other region.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ log = logging.getLogger(__name__)
 
 METHOD: Final = "node.distances"
 FRESH_S: Final = 1.0
-"""What was worked out is used for so long: the scheduler asks for each task."""
+"""How long computed latencies are cached. The scheduler reads them for every task."""
 REPORT_INTERVAL_S: Final = 2.0
 UNMEASURED_S: Final = 0.2
-"""What the log takes for the round trip to a voter of another region, until that is measured."""
+"""The round-trip time that Raft assumes for a voter in another region until it has been measured."""
 FETCH_TIMEOUT_S: Final = 1.5
-"""For the answer of another region: a new link takes five round trips."""
+"""The timeout for another region's response. It allows for a new connection, which takes five round trips."""
 round_trip_s_max: Final = 60.0
-"""More, in another node's words, is no round trip."""
+"""The largest round-trip time that is accepted from another node."""
 
 LatencyTable = dict[str, dict[str, float]]
-"""Seconds, `table[a][b] == table[b][a]`. A pair that nobody has measured is missing, as is a region with itself."""
+"""A symmetric matrix of round-trip seconds between regions. Unmeasured pairs and the diagonal are omitted."""
 
 _Row = Annotated[
     dict[str, Annotated[float, msgspec.Meta(ge=0, le=round_trip_s_max)]],
@@ -47,7 +47,7 @@ _decode_row: Final = msgspec.msgpack.Decoder(_Row).decode
 
 
 class GossipLatencySource(Protocol):
-    """`node.cluster.neighbours.Neighbours`."""
+    """The methods of `node.cluster.membership.discovery.PeerDiscovery` that provide members and round-trip times."""
 
     def add_listener(self, listener: Callable[[DiscoveredPeer], None]) -> None: ...
 
@@ -57,7 +57,7 @@ class GossipLatencySource(Protocol):
 
 
 class LatencyTracker:
-    """Of one node, whatever its role. All times are round trips, in seconds; None: not measured, or not alive."""
+    """Tracks round-trip times, in seconds, on a node of any role. None means unmeasured or not alive."""
 
     def __init__(
         self,
@@ -70,9 +70,9 @@ class LatencyTracker:
         clock: Callable[[], float],
     ) -> None:
         self.region = region
-        """Of this node; "": it names none."""
+        """This node's region, or "" if it has none."""
         self.is_spread = False
-        """Gossip knows a member of another region, alive or dead. Until then nothing is far."""
+        """Whether gossip knows of a member in another region, alive or dead."""
         self.log_status: Callable[[], RaftStatus | None] = lambda: None
         """Set by a node that has a log."""
         self._node_id = node_id
@@ -80,21 +80,21 @@ class LatencyTracker:
         self._links = links
         self._calls = calls
         self._clock = clock
-        self._regions: dict[str, str] = {}  # of the other members that have not left
-        self._far: set[str] = set()  # those of them in other regions
+        self._regions: dict[str, str] = {}  # the region of each other member that has not left
+        self._far: set[str] = set()  # members in other regions
         self._dead: set[str] = set()
         self._refreshed_at = self._fetched_at = -inf
         self._members: dict[str, float] = {}
         self._row: dict[str, float] = {}
         self._quorum_rtt_s = self._furthest_s = 0.0
         self._news = asyncio.Event()
-        self._rows: dict[str, dict[str, float]] = {}  # of other regions, in their words
+        self._rows: dict[str, dict[str, float]] = {}  # as reported by the other regions
         self._fetch_lock = asyncio.Lock()
         gossip.add_listener(self._changed)
         calls.serve(METHOD, self._serve_row)
 
     def region_of(self, node_id: str) -> str | None:
-        """As gossip tells it. None: it has not heard of the node, or the node has left."""
+        """Return the node's region according to gossip, or None if the node is unknown or has left."""
         return self.region if node_id == self._node_id else self._regions.get(node_id)
 
     def others(self) -> list[DiscoveredPeer]:
@@ -102,21 +102,23 @@ class LatencyTracker:
         return [found for id in self._regions if (found := self._gossip.get(id)) is not None]
 
     def is_far(self, node_id: str) -> bool:
-        """Is it known to stand in another region?"""
+        """Return whether the node is known to be in another region."""
         return node_id in self._far
 
     def to_member(self, node_id: str) -> float | None:
-        """0.0 to this node. One that was not measured itself is as far as its region."""
+        """Return the round-trip time to a node, or to its region if the node is unmeasured. It is 0.0 for
+        this node.
+        """
         self._refresh()
         return 0.0 if node_id == self._node_id else self._members.get(node_id)
 
     def to_region(self, region: str) -> float | None:
-        """To its nearest living node; 0.0 to that of this node."""
+        """Return the round-trip time to the region's nearest live node. It is 0.0 for this node's region."""
         self._refresh()
         return 0.0 if region == self.region else self._row.get(region)
 
     def nearest_first(self, node_ids: Iterable[str]) -> list[str]:
-        """This region, then the others by their distance, then the dead. Within a region the order stays."""
+        """Sort nodes by the latency of their region, with local nodes first and dead ones last. The sort is stable."""
         self._refresh()
 
         def distance_s(node_id: str) -> float:
@@ -128,14 +130,18 @@ class LatencyTracker:
         return sorted(node_ids, key=distance_s) if self.is_spread else list(node_ids)
 
     def way_s(self) -> float:
-        """What of a commit is the way to another region and back, if this node leads. 0.0: a majority is here."""
+        """Return the cross-region round trip that a commit needs if this node leads, or 0.0 if the majority
+        is local.
+        """
         if not self.is_spread:
             return 0.0
         self._refresh()
         return self._quorum_rtt_s
 
     def commit_s(self) -> float | None:
-        """How long a commit takes if this node leads: the way, and a disk's sync. None without a log."""
+        """Estimate the commit latency if this node leads: the round trip plus a disk sync. Returns None
+        without a log.
+        """
         status = self.log_status()
         if status is None:
             return None
@@ -143,8 +149,11 @@ class LatencyTracker:
         return way_s + status.sync_latency_s if way_s else max(status.commit_latency_s, status.sync_latency_s)
 
     async def report_periodically(self, report: Callable[[float, float], None]) -> None:
-        """Until cancelled: `tell(to the furthest member of the log, way_s())`, on the beat and when members change.
-        Without regions it never wakes."""
+        """Call `report` periodically and on membership changes, until cancelled.
+
+        Its arguments are the round-trip time to the furthest Raft member, and `way_s()`. In a single-region cluster, it
+        is called only once.
+        """
         while True:
             self._news.clear()
             if self.is_spread:
@@ -156,7 +165,10 @@ class LatencyTracker:
                 await self._news.wait()
 
     async def table(self) -> LatencyTable:
-        """Between all regions with a living node, within ASK_S. Meant for the leader, which has a link to everybody."""
+        """Return the round-trip times between all regions with a live node, within `FETCH_TIMEOUT_S`.
+
+        This is meant for the leader, which is connected to every node.
+        """
         async with self._fetch_lock:
             self._refresh()
             if self._clock() - self._fetched_at >= FRESH_S:
@@ -166,7 +178,7 @@ class LatencyTracker:
             return build_latency_table({**self._rows, self.region: self._row})
 
     async def _fetch_row(self, region: str) -> dict[str, float]:
-        """What its nearest node has measured; what was said last, if that does not answer."""
+        """Fetch the measurements of a region's nearest node, or return its previous ones if that fails."""
         there = [id for id in self._members if self._regions.get(id) == region]
         try:
             if there:
@@ -187,7 +199,7 @@ class LatencyTracker:
         self._forget(neighbour.id)
         if neighbour.state == "dead":
             for gone in [id for id in self._dead if self._gossip.get(id) is None]:
-                self._forget(gone)  # gossip forgets the dead without a word
+                self._forget(gone)  # gossip drops dead nodes without notification
             self._dead.add(neighbour.id)
         if neighbour.state != "left":
             region = self._regions[neighbour.id] = site_of(neighbour.meta.labels).region
@@ -204,7 +216,9 @@ class LatencyTracker:
         self._dead.discard(node_id)
 
     def _refresh(self) -> None:
-        """The least of all that was measured counts: what is more has waited for a busy process."""
+        """Recompute stale latencies. The minimum sample is used, because larger ones include waits for a
+        busy process.
+        """
         now = self._clock()
         if now - self._refreshed_at < FRESH_S:
             return
@@ -235,13 +249,16 @@ class LatencyTracker:
 
 
 def majority_round_trip_s(round_trips_s: Iterable[float], voters: int) -> float:
-    """To the last voter that a majority of `voters` needs; `ways_s` has the leader too. 0.0: too few are known."""
+    """Return the round-trip time to the voter that completes a majority, or 0.0 if too few are known.
+
+    `round_trips_s` includes the leader itself.
+    """
     known = sorted(way_s for way_s in round_trips_s if way_s < inf)
     return known[voters // 2] if len(known) > voters // 2 else 0.0
 
 
 def build_latency_table(rows: Mapping[str, Mapping[str, float]]) -> LatencyTable:
-    """From what each region has measured. Of the two ends of a pair the lesser counts; regions without a row do not."""
+    """Merge the regions' measurements, using the lower value for each pair. Regions without a row are omitted."""
     table: LatencyTable = {region: {} for region in rows}
     for one, row in rows.items():
         for other, took_s in row.items():

@@ -1,4 +1,4 @@
-"""Where the leader should stand, in a cluster with regions. Pure."""
+"""Pure functions that choose where the leader should be in a multi-region cluster."""
 
 from __future__ import annotations
 
@@ -19,36 +19,36 @@ from node.cluster.membership.autopilot import (
 
 VOTE_BONUS: Final = 0.85
 VOTE_BONUS_S: Final = 0.002
-"""For each of its votes a region counts as so much nearer: votes do not follow every change of a round trip."""
+"""Each voter makes its region count as this much closer, so that votes do not move with every latency change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegionObservation:
-    """What the leader knows of regions, beside where each node stands."""
+    """The leader's current knowledge of the regions, apart from the location of each node."""
 
-    home: str = ""  # "": none is chosen
+    home: str = ""  # "" if not chosen yet
     drained: frozenset[str] = frozenset()
-    drill: str | None = None  # the region of the one that runs
-    round_trips_s: Mapping[str, Mapping[str, float]] = field(default_factory=dict)  # those that are known
+    drill: str | None = None  # the region of the running drill
+    round_trips_s: Mapping[str, Mapping[str, float]] = field(default_factory=dict)  # measured pairs only
 
     def round_trip_s(self, one: str, other: str) -> float:
-        """inf: not known."""
+        """Return the round-trip time between two regions, or infinity if it is unknown."""
         return 0.0 if one == other else self.round_trips_s.get(one, {}).get(other, inf)
 
 
 def has_regions(now: ClusterObservation) -> bool:
-    """Does it matter which of the nodes vote and lead?"""
+    """Return whether placement matters, because members span regions or include a witness."""
     members = [seat for seat in now.seats if seat.member]
     return any(seat.is_witness or seat.region != members[0].region for seat in members)
 
 
 def leader_of(now: ClusterObservation) -> VoterCandidate:
-    """Whose picture `now` is."""
+    """Return the leader that made this observation."""
     return next(seat for seat in now.seats if seat.id == now.leader_id)
 
 
 def nearest_first(now: ClusterObservation, regions: RegionObservation) -> tuple[str, ...]:
-    """All regions: home, then the others by their distance from it. While one is not measured, votes decide."""
+    """Return all regions: home first, then by latency from home, or by voter count if any latency is unknown."""
     living = {seat.region for seat in now.seats if seat.member and (seat.alive or seat.vote == "voter")}
     home = regions.home if regions.home and regions.home in living else leader_of(now).region
     votes = Counter(seat.region for seat in now.seats if seat.vote == "voter" and seat.member)
@@ -68,7 +68,7 @@ def nearest_first(now: ClusterObservation, regions: RegionObservation) -> tuple[
 def rank_successors(
     candidates: Iterable[VoterCandidate], now: ClusterObservation, regions: RegionObservation
 ) -> list[VoterCandidate]:
-    """Those of `fit` that may lead, the best first: at home, else near it; those of a drained region last."""
+    """Return the candidates that can lead, ordered by distance from home, with drained regions last."""
     order = nearest_first(now, regions)
     return sorted(
         (seat for seat in candidates if not seat.is_witness and seat.region != regions.drill),
@@ -79,7 +79,7 @@ def rank_successors(
 def possible_successors(
     now: ClusterObservation, regions: RegionObservation, memory: AutopilotMemory
 ) -> list[VoterCandidate]:
-    """Voters that could lead instead, the best first."""
+    """Return the voters that could take over leadership, best first."""
     candidates = [
         seat
         for seat in now.seats
@@ -94,7 +94,7 @@ def possible_successors(
 def stable_successors(
     now: ClusterObservation, regions: RegionObservation, memory: AutopilotMemory
 ) -> list[VoterCandidate]:
-    """Those that would have no reason to hand over again."""
+    """Return the possible successors that would not have to transfer leadership again."""
     return [
         seat
         for seat in possible_successors(now, regions, memory)
@@ -103,8 +103,11 @@ def stable_successors(
 
 
 def successors_of_witness(now: ClusterObservation, regions: RegionObservation, last_index: int) -> list[str]:
-    """To whom a witness that was elected can hand over at once. Any other voter is better than it is, and as it takes
-    no office, it knows no more of them than what they have acknowledged."""
+    """Return the voters to which an elected witness can transfer leadership immediately.
+
+    Any full voter is a better leader. A witness never acts as leader, so it knows only what each voter has
+    acknowledged.
+    """
     caught_up = [
         seat for seat in now.seats if seat.vote == "voter" and seat.member and seat.match >= last_index
     ]
@@ -113,7 +116,7 @@ def successors_of_witness(now: ClusterObservation, regions: RegionObservation, l
 
 
 def commit_round_trip_s(region: str, now: ClusterObservation, regions: RegionObservation) -> float:
-    """From there to a majority of the voters and back. inf: not known."""
+    """Return the round-trip time from a region to a majority of the voters, or infinity if it is unknown."""
     voters = [seat for seat in now.seats if seat.vote == "voter"]
     round_trips = sorted(regions.round_trip_s(region, seat.region) if seat.alive else inf for seat in voters)
     return round_trips[majority(len(voters)) - 1]
@@ -122,7 +125,7 @@ def commit_round_trip_s(region: str, now: ClusterObservation, regions: RegionObs
 def faster_successors(
     now: ClusterObservation, regions: RegionObservation, memory: AutopilotMemory, settings: AutopilotSettings
 ) -> list[VoterCandidate]:
-    """If the leader's region is slow: those under which a commit would take less than half as long."""
+    """Return the successors that would more than halve the commit latency, if the leader's region is slow."""
     here_s = commit_round_trip_s(leader_of(now).region, now, regions)
     if not settings.slow_commit_s < here_s < inf:
         return []
@@ -133,12 +136,12 @@ def faster_successors(
 def successors_at_home(
     now: ClusterObservation, regions: RegionObservation, memory: AutopilotMemory, settings: AutopilotSettings
 ) -> list[VoterCandidate]:
-    """If the leader is elsewhere, and home is fit to have it."""
+    """Return the ready successors in the home region, if the leader is elsewhere and home is not too slow."""
     home, here = regions.home, leader_of(now).region
     if not home or home == here:
         return []
     there_s = commit_round_trip_s(home, now, regions)
-    if there_s == inf:  # it has not told
+    if there_s == inf:  # home has not reported its latencies
         there_s = regions.round_trip_s(here, home)
     if settings.slow_commit_s < there_s < inf and there_s > commit_round_trip_s(here, now, regions):
         return []

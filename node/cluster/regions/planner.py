@@ -1,4 +1,4 @@
-"""What the leader gathers for the autopilot of a cluster with regions, and its choice of home."""
+"""Collects the inputs of the multi-region autopilot on the leader, and chooses the home region."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from node.sites import site_of
 log = logging.getLogger(__name__)
 
 CHECKS_PER_FETCH: Final = 5
-"""Between two questions to the other regions for their round trips, while the leader has a use for them."""
+"""The number of autopilot checks between fetches of other regions' latencies, while the leader needs them."""
 
 
 class RegionLatencySource(Protocol):
-    """`node.cluster.distances.Distances`."""
+    """The required subset of `node.cluster.regions.latency.LatencyTracker`."""
 
     def to_region(self, region: str) -> float | None: ...
 
@@ -34,7 +34,7 @@ class RegionLatencySource(Protocol):
 
 
 class RegionPlanner:
-    """On every node that may lead."""
+    """Tracks the load and latency of regions while this node leads. Every node that can lead has one."""
 
     def __init__(
         self,
@@ -53,14 +53,14 @@ class RegionPlanner:
         self.reset()
 
     def reset(self) -> None:
-        """This node does not lead."""
+        """Discard the observations of an earlier leadership term."""
         self._work = home.RegionWorkload()
         self._table: Mapping[str, Mapping[str, float]] = {}
         self._fetched_at = -inf
         self._homeless_since: float | None = None
 
     def regions_now(self, now: ClusterObservation) -> RegionObservation:
-        """Beside `now`."""
+        """Return the region observation that accompanies `now`."""
         rows = self._coordinator.state.regions
         trips = {region: dict(row) for region, row in self._table.items()}
         here = leader_placement.leader_of(now).region
@@ -78,7 +78,7 @@ class RegionPlanner:
     def resilience_report(
         self, now: ClusterObservation, memory: AutopilotMemory, plans: tuple[str, ...]
     ) -> resilience_report.ResilienceReport:
-        """For people."""
+        """Return the report on regions for operators."""
         regions = {site_of(member.labels).region for member in self._coordinator.members()}
         fatal = resilience_report.fatal_now(now, memory)
         named, chosen = self._configured_home(now), self._recorded_home(now)
@@ -104,7 +104,10 @@ class RegionPlanner:
         return home.configured_home(sites, eligible=_eligible_regions(now), chosen=self._recorded_home(now))
 
     async def measure(self, now: ClusterObservation) -> None:
-        """A leader at home, and not slow, needs only its own round trips: it asks nobody, so the cluster rests."""
+        """Fetch other regions' latencies if they are needed.
+
+        A leader that is at home and not slow needs only its own, so an idle cluster stays idle.
+        """
         regions, here = self.regions_now(now), leader_placement.leader_of(now).region
         is_slow = (
             self._settings.slow_commit_s < leader_placement.commit_round_trip_s(here, now, regions) < inf
@@ -131,14 +134,17 @@ class RegionPlanner:
         log_fields = {"event": "cluster.home_chosen", "region": region}
         try:
             await self._coordinator.propose(SetHome(region))
-        except ThaiyyalError as error:  # the next look tries again, or the next leader
+        except ThaiyyalError as error:  # retried at the next check, or by the next leader
             log.info("the home region was not recorded", extra={**log_fields, "reason": error.message})
             return
         self._work = home.RegionWorkload()
         log.info("the home region is chosen", extra=log_fields)
 
     def _choose_home(self, now: ClusterObservation, memory: AutopilotMemory) -> str:
-        """Empty while there is none: the first waits until the cluster stands, or it would be who has joined first."""
+        """Return the region that should be home, or "" if there is none yet.
+
+        The first choice waits until the cluster has formed, because it would otherwise depend on the join order.
+        """
         at, eligible, chosen = self._clock(), _eligible_regions(now), self._recorded_home(now)
         members = self._coordinator.members()
         regions = {member.id: site_of(member.labels).region for member in members}
@@ -167,7 +173,7 @@ class RegionPlanner:
 
 
 def _eligible_regions(now: ClusterObservation) -> frozenset[str]:
-    """Regions that have a name, and a member that may lead."""
+    """Return the named regions that have a member that can lead."""
     return frozenset(
         seat.region for seat in now.seats if seat.may_vote and seat.region and not seat.is_witness
     )

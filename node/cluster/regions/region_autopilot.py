@@ -1,16 +1,18 @@
-"""The autopilot of a cluster with regions: `decide` takes the place of that in `autopilot.py`. Pure.
+"""The autopilot for multi-region clusters. Its pure `decide` replaces the one in node/cluster/membership/autopilot.py.
 
-`placing.py` finds the way of the votes, and `leading.py` the leader's. Here it is decided who goes them, and when.
+`voter_placement.py` plans the voter changes, and `leader_placement.py` ranks leaders. This module decides which nodes
+carry out a plan, and when.
 
-The rules, beside 1, 5 and 6 of `autopilot.py`
- 1. A way is begun when all of its newcomers are ready, so that its even numbers last a commit each. For newcomers
-    that are not ready in time it makes do with those that are. A newcomer has every big value that was stored
-    before it had caught up: it may be all that its region has.
- 2. A way that mends something is gone at once; one by which votes only stand better, after `home_after_s` in which
-    all voters worked and no region was drained. So long the leader waits, too, before it returns home. A
-    cluster that is being formed does both after `stable_s`.
- 3. Where no way is safe it waits, and says which node would make one.
- 4. While a drill runs no vote changes, and only a leader that drains moves.
+Rules 1, 5 and 6 of the single-region autopilot apply, together with these:
+
+- A plan starts when all its new voters are ready, so that each even voter count lasts for only one commit. If some are
+  not ready in time, a plan with the ready ones is used. A new voter must have every payload that was stored before it
+  caught up, because it may hold its region's only copy.
+- A plan that fixes a flaw runs immediately. One that only improves the placement waits until all voters have worked,
+  with no region drained, for `home_after_s`. The leader waits equally long before it returns home. A cluster that is
+  still forming does both after `stable_s`.
+- If no plan is safe, the autopilot waits, and reports which additional node would allow one.
+- During a drill, no votes change, and leadership moves only if the leader is draining.
 """
 
 from __future__ import annotations
@@ -57,26 +59,29 @@ from node.cluster.regions.voter_placement import VoterCondition, VoterGroup
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlacementTimers:
-    """Since when things are so, by this leader's clock; a new leader begins with none. None: it is not so."""
+    """The times since which conditions have held, on this leader's clock.
 
-    alone_at: float = -inf  # when it was last the only voter
-    unready_since: float | None = None  # a way waits for its newcomers
-    better_since: float | None = None  # all is well, and votes could stand better
-    abroad_since: float | None = None  # all is well at home, and the leader is elsewhere
-    slow_since: float | None = None  # the leader's region
-    unneeded_since: Mapping[str, float] = field(default_factory=dict)  # learners
+    None means that the condition does not hold. A new leader starts with no timers.
+    """
+
+    alone_at: float = -inf  # when the leader was last the only voter
+    unready_since: float | None = None  # a plan is waiting for its new voters
+    better_since: float | None = None  # healthy, but a better placement exists
+    abroad_since: float | None = None  # home is healthy, but the leader is elsewhere
+    slow_since: float | None = None  # the leader's region is slow
+    unneeded_since: Mapping[str, float] = field(default_factory=dict)  # by learner id
 
 
 class RegionDecision(NamedTuple):
-    """The outcome of one look."""
+    """The result of one check by the multi-region autopilot."""
 
     decision: AutopilotDecision
     waits: PlacementTimers
-    plans: tuple[str, ...] = ()  # what is done when it has been quiet for long enough, in words
+    plans: tuple[str, ...] = ()  # descriptions of changes that wait for stability
 
 
 class _AssignedPlan(NamedTuple):
-    """A way, and who goes it."""
+    """A placement plan whose steps are assigned to specific nodes."""
 
     changes: tuple[Promote | Remove, ...]
     is_needed: bool
@@ -86,7 +91,7 @@ class _AssignedPlan(NamedTuple):
         return [change.node_id for change in self.changes if isinstance(change, Promote)]
 
 
-_Proposal = tuple[Action, str]  # and why, if `in_words` does not say it
+_Proposal = tuple[Action, str]  # an action and its description, or "" for the default
 
 
 def decide(
@@ -97,7 +102,7 @@ def decide(
     at: float,
     settings: AutopilotSettings,
 ) -> RegionDecision:
-    """The one thing to do now. `memory` is that of `observe` for the same `now`."""
+    """Return the next action, if any. `memory` must come from `observe` for the same `now`."""
     if not leader_placement.leader_of(now).member:
         return RegionDecision(
             AutopilotDecision(None, "waits until the leader is recorded as a member"), waits
@@ -119,7 +124,7 @@ def describe_drain_impact(
     at: float,
     settings: AutopilotSettings,
 ) -> str:
-    """What the drain of a voter does to the losses of regions that are survived; "": nothing is to be said."""
+    """Describe how draining a voter affects the tolerance of region failures, or return ""."""
     evaluation = _Evaluation(now, regions, memory, PlacementTimers(), at, settings)
     survives = not fatal_now(now, memory)
     return evaluation.describe_blocker() or "the loss of any region is survived at each step" * survives
@@ -128,7 +133,7 @@ def describe_drain_impact(
 def voters_wanted(
     now: ClusterObservation, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> int:
-    """More than `--voters` says where three regions need it."""
+    """Return the target number of voters, which exceeds `--voters` if three regions need more."""
     groups = _grouped(now, memory, at, settings, lambda seat: seat.alive, settings.replace_after_s)
     return voter_placement.voters_wanted(tuple(groups), settings.voters)
 
@@ -141,7 +146,10 @@ def _grouped(
     counts: Callable[[VoterCandidate], bool],
     lost_after_s: float,
 ) -> dict[VoterGroup, list[VoterCandidate]]:
-    """The voters, and the others that `counts`. Within a group the first is the first to vote, and the last to go."""
+    """Group the voters, and the other nodes that `counts` accepts.
+
+    The first node of a group is the first to be promoted and the last to be removed.
+    """
 
     def kind(seat: VoterCandidate) -> VoterCondition:
         works = seat.member and memory.health[seat.id].working
@@ -177,7 +185,7 @@ def _grouped(
 
 
 class _Evaluation:
-    """One moment."""
+    """Evaluates one observation of the cluster."""
 
     def __init__(
         self,
@@ -217,7 +225,7 @@ class _Evaluation:
             unneeded_since={id: waits.unneeded_since.get(id, at) for id in unneeded},
         )
 
-    # ---- what is so ---------------------------------------------------------------------------------------------
+    # ---- current state -------------------------------------------------------------------------------------
 
     def _since(self, before: float | None, is_so: bool) -> float | None:
         return None if not is_so else self._at if before is None else before
@@ -230,7 +238,7 @@ class _Evaluation:
         could_be_better = bool(self._optimistic_plan.changes) and not self._regions.drained
         is_sound = is_free and not self._optimistic_plan.is_needed
         failing = {seat.region for seat in self._voters if not self._works(seat)}
-        # A voter at home that is lost for good does not keep the leader away for ever.
+        # A permanently lost voter at home must not block the leader's return forever.
         is_home_well = not any(
             seat.region == self._regions.home
             and not self._works(seat)
@@ -258,14 +266,20 @@ class _Evaluation:
         return self._lives(seat) and not is_late
 
     def _lacks_old_values(self, seat: VoterCandidate) -> bool:
-        """`settle_s`: it is ready a little before it has applied the last entries."""
+        """Return whether the node lacks a payload from before it became ready.
+
+        `settle_s` is added because a node is ready shortly before it has applied the last entries.
+        """
         since = self._memory.health[seat.id].ready_since
         if since is None or not seat.value_awaited_s:
             return False
         return self._at - seat.value_awaited_s <= since + self.settings.settle_s
 
     def _may_vote_now(self, seat: VoterCandidate) -> bool:
-        """An even number is in the middle of a way, and as urgent as fewer than three voters."""
+        """Return whether a learner can be promoted now.
+
+        An even voter count means that a plan is half done, which is as urgent as having fewer than three voters.
+        """
         health = self._memory.health[seat.id]
         if seat.vote != "learner" or self._is_refused(seat) or self._lacks_old_values(seat):
             return False
@@ -293,7 +307,11 @@ class _Evaluation:
         return _AssignedPlan(tuple(changes), placement.is_needed)
 
     def _learners_wanted(self) -> list[str]:
-        """For the way ahead; for the next one, if those that are away stay so; then as far as votes are unfilled."""
+        """Return the nodes that should be learners, most important first.
+
+        The order is: nodes for the current plan, nodes for the plan that follows if absent voters stay down, and nodes
+        for unfilled votes.
+        """
         wanted = self._optimistic_plan.newcomers if self._is_due else []
         foreseen = self._assign_plan(self._lives, self.settings.prepare_replacement_after_s)
         wanted += [id for id in foreseen.newcomers if foreseen.is_needed or self._seats[id].vote == "learner"]
@@ -305,10 +323,10 @@ class _Evaluation:
         more = [seat.id for seat in spare if seat.id not in first]
         return first + more[: max(0, self.settings.voters - remaining - len(first))]
 
-    # ---- what to do ---------------------------------------------------------------------------------------------
+    # ---- actions -------------------------------------------------------------------------------------------
 
     def proposals(self) -> Iterator[_Proposal]:
-        """What could be done now, the most important first."""
+        """Yield the actions that are possible now, most important first."""
         successors = leader_placement.possible_successors(self._now, self._regions, self._memory)
         if self._leader.draining:
             yield from ((HandOver(seat.id), "") for seat in successors)
@@ -338,7 +356,7 @@ class _Evaluation:
             if is_gone and removal_is_safe(now, memory, seat.id):
                 yield Remove(seat.id), ""
         if any(for_s < min(settings.settle_s, settings.replace_after_s) for for_s in failing.values()):
-            return  # it is not known yet who is there
+            return  # too early to know which voters are down
         plan = self._optimistic_plan
         if not self._is_ready(plan):
             is_urgent = len(self._voters) % 2 == 0 or len(self._voters) < 3
@@ -351,7 +369,7 @@ class _Evaluation:
         if not plan.changes or not self._is_due:
             return
         if not plan.is_needed and self._incomplete():
-            return  # one that is to go may have what another still copies
+            return  # a departing voter may have data that another is still copying
         if plan.changes[0] != Remove(self._leader.id):
             yield plan.changes[0], ""
         else:
@@ -362,7 +380,7 @@ class _Evaluation:
         return [seat for seat in self._voters if not seat.history_complete]
 
     def _hand_over(self, successors: list[VoterCandidate], why: str) -> Iterator[_Proposal]:
-        """Not to one that is about to lose its vote: it would hand back."""
+        """Yield leadership transfers, skipping nodes that are about to lose their vote and would transfer it back."""
         for seat in successors:
             if not self._is_due or Remove(seat.id) not in self._optimistic_plan.changes:
                 yield HandOver(seat.id), f"hands leadership to {seat.id}, because {why}"
@@ -382,10 +400,10 @@ class _Evaluation:
         yield from (Remove(id) for id in unneeded if self._has_lasted(unneeded[id], settings.replace_after_s))
         yield from learners_for_keys(self._now, settings)
 
-    # ---- in words -----------------------------------------------------------------------------------------------
+    # ---- descriptions for operators ------------------------------------------------------------------------
 
     def describe_waits(self) -> str:
-        """What is waited for; "" when the voters are as they should be."""
+        """Describe what the autopilot is waiting for, or return "" if the voters are at their target."""
         if self._regions.drill is not None:
             return f"a drill of {region_display_name(self._regions.drill)} runs: no vote changes until it has ended"
         texts = [describe_candidate(seat, self._memory, self._at, self.settings) for seat in self._voters]
@@ -409,7 +427,7 @@ class _Evaluation:
         return "; ".join(text for text in texts if text)
 
     def describe_blocker(self) -> str:
-        """Why the voters stay as they are though something is amiss."""
+        """Explain why a flawed placement cannot be changed, or return ""."""
         groups = tuple(self._groups(self._is_viable, self.settings.replace_after_s))
         if self._optimistic_plan.is_needed or any(group.kind == "away" for group in groups):
             return ""
@@ -437,7 +455,7 @@ class _Evaluation:
         return f"{more} to join for {self._configured_voters} live voters: thaiyyal-node start --join … --region NAME"
 
     def plans(self) -> tuple[str, ...]:
-        """What waits for the quiet time to pass."""
+        """Describe the changes that are waiting for their delay to pass."""
         texts = []
         if (since := self.waits.abroad_since) is not None:
             left_s = max(0.0, since + self._quiet_s - self._at)

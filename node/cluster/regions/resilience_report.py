@@ -1,4 +1,4 @@
-"""Whether the loss of any region is survived, and what is missing for that, in words. Pure."""
+"""Pure functions that explain whether the cluster survives the loss of any region, and what it lacks."""
 
 from __future__ import annotations
 
@@ -19,36 +19,36 @@ from node.cluster.regions.voter_placement import NEW_REGION, SuggestedNode
 
 
 class ResilienceReport(Struct, frozen=True, kw_only=True):
-    """What the leader has to say about regions. Each text is a sentence without its full stop."""
+    """The leader's report on regions. Each text is a sentence without a final period."""
 
-    survives: bool  # the loss of any region, by the voters that work at this moment
-    fatal: list[str]  # regions whose loss stops the cluster; "": the nodes that name none
-    missing: list[str]  # why it does not, and what to start; [] when it does
-    home: str  # "": none is chosen yet, and the leader stays where it is
+    survives: bool  # whether the working voters survive the loss of any region
+    fatal: list[str]  # regions whose loss stops the cluster; "" is the unnamed one
+    missing: list[str]  # reasons and advice; empty if it survives
+    home: str  # "" if not chosen yet; the leader then stays where it is
     home_reason: str
     warnings: list[str]  # about `--home`
-    plans: list[str]  # what is done when it has been quiet for long enough
+    plans: list[str]  # changes that wait for the cluster to be stable
 
 
 def region_display_name(region: str) -> str:
-    """In a sentence, which "no region" would turn into its opposite."""
+    """Return a region's name for use in a sentence. "No region" would invert the sentence's meaning."""
     return region or "the unnamed region"
 
 
 def join_names(regions: Iterable[str], word: str = "or") -> str:
-    """`a, b or c`"""
+    """Join names in the form `a, b or c`."""
     *first, last = map(region_display_name, regions)
     return f"{', '.join(first)} {word} {last}" if first else last
 
 
 def start_command(region: str, *, is_witness: bool) -> str:
-    """Of a node that is missing."""
+    """Return the command that starts a missing node."""
     place = f" --region {region}" if region else ""
     return f"thaiyyal-node start --join …{place}" + " --role witness" * is_witness
 
 
 def fatal_now(now: ClusterObservation, memory: AutopilotMemory, *, stopped: str = "") -> list[str]:
-    """`stopped`: as if that node were."""
+    """Return the regions whose loss would stop the cluster now, assuming that the node `stopped` is down."""
     return fatal_regions(
         RegionVote(seat.region, seat.id != stopped and _works(seat, memory), seat.is_witness)
         for seat in now.seats
@@ -63,7 +63,10 @@ def _works(seat: VoterCandidate, memory: AutopilotMemory) -> bool:
 def describe_shortfall(
     now: ClusterObservation, memory: AutopilotMemory, *, regions: Collection[str], voters: int
 ) -> list[str]:
-    """`regions`: of all members, workers too. `voters`: of `--voters`."""
+    """Explain why the cluster would not survive the loss of some region, and what to do.
+
+    `regions` covers all members, including workers. `voters` is the `--voters` setting.
+    """
     if not fatal_now(now, memory):
         return []
     if voters == 1:
@@ -72,7 +75,7 @@ def describe_shortfall(
 
 
 def _single_region_majority_warnings(now: ClusterObservation) -> list[str]:
-    """Worse than a stop. It goes without saying where all nodes that may vote stand in one region."""
+    """Warn if one region holds a majority, which risks data loss. This is omitted if only one region can vote."""
     votes = Counter(seat.region for seat in now.seats if seat.vote == "voter")
     if len({seat.region for seat in now.seats if seat.member}) < 2:
         return []
@@ -111,7 +114,7 @@ def _advice(now: ClusterObservation, memory: AutopilotMemory, regions: Collectio
 
 
 def _nodes_missing(seats: list[VoterCandidate], regions: Collection[str]) -> list[str]:
-    """What to start, even if all of `seats` voted."""
+    """Describe the nodes that would still be missing if all of `seats` were voters."""
     voting = sorted({seat.region for seat in seats})
     leading = sorted({seat.region for seat in seats if not seat.is_witness})
     only_workers = sorted(set(regions) - {*voting, ""})
@@ -146,7 +149,7 @@ def _nodes_missing(seats: list[VoterCandidate], regions: Collection[str]) -> lis
 
 
 def cost_of_stopping(now: ClusterObservation, memory: AutopilotMemory, node_id: str) -> str:
-    """What is no longer survived while that voter is stopped and not replaced; "": nothing."""
+    """Describe the resilience that is lost while this voter is stopped and not replaced, or return ""."""
     worse = sorted(set(fatal_now(now, memory, stopped=node_id)) - set(fatal_now(now, memory)))
     if not worse:
         return ""
@@ -154,7 +157,7 @@ def cost_of_stopping(now: ClusterObservation, memory: AutopilotMemory, node_id: 
 
 
 def describe_remedy(helpers: Sequence[SuggestedNode], *, cost_of_stopping: str) -> str:
-    """For voters that cannot be changed safely: which node would open a way."""
+    """Explain which additional node would allow a safe change of voters, when none is possible now."""
     text = "every order of changes would pass a moment in which the loss of one more region stops the cluster"
     if helpers:
         first = min(helpers, key=lambda helper: (not helper.is_witness, not helper.region))

@@ -1,8 +1,7 @@
-"""A node that acts as if its region were cut off from all others. When, and for how long, a drill says
-(node/features/regions/drills).
+"""Makes a node act as if its region were partitioned from the others, for drills (node/features/regions/drills).
 
-Nothing is closed or handed over: the others find out as they would of a loss, by their timeouts. Links inside the
-region stay. One route of the cluster port is answered all the time, for the word that ends it.
+Nothing is closed or handed over, so other nodes detect the partition by timeouts, as in a real outage. Connections
+within the region continue. One route of the cluster port stays reachable, so that the drill can be ended.
 """
 
 from __future__ import annotations
@@ -20,11 +19,11 @@ from node.worker.messages import TaskKey
 
 DRILL_PATH: Final = "/cluster/drill"
 drill_message_bytes_max: Final = 1024 * 1024
-"""Of a word of a drill, and of its answer: the ids of all members fit."""
+"""The maximum size of a drill message or its response. It fits the ids of all members."""
 
 
 class PartitionableAgent(Protocol):
-    """`node.worker.agent.WorkerAgent`."""
+    """The methods of `node.worker.agent.WorkerAgent` that a simulated partition uses."""
 
     def suspend(self) -> list[TaskKey]: ...
 
@@ -32,7 +31,7 @@ class PartitionableAgent(Protocol):
 
 
 class SimulatedPartition:
-    """Make it before the mesh listens."""
+    """Starts and ends a simulated partition on one node. Create it before the mesh listens."""
 
     def __init__(self, mesh: Mesh, discovery: PeerDiscovery) -> None:
         self._mesh = mesh
@@ -40,18 +39,21 @@ class SimulatedPartition:
         self._handler: Callable[[bytes], Awaitable[bytes]] | None = None
         self.agent: PartitionableAgent | None = None
         self.reason = ""
-        """Why this node is silent, after its name: "is silent for …". "": it is not."""
+        """A phrase that follows the node's name in messages ("is silent for …"), or "" if it is not partitioned."""
         mesh.add_route("POST", DRILL_PATH, self._handle_request)
 
     def begin(self, inside: Collection[str], reason: str) -> list[TaskKey]:
-        """Only these nodes are heard and spoken to, and no task starts. The attempts whose end no leader has taken."""
+        """Communicate only with the nodes in `inside`, and start no tasks.
+
+        Returns the attempts whose results no leader has accepted yet.
+        """
         self.reason = reason
         self._discovery.restrict_to(inside)
         self._mesh.restrict_to(inside, reason)
         return [] if self.agent is None else self.agent.suspend()
 
     def end(self) -> None:
-        """The others are called at once."""
+        """End the partition and reconnect immediately."""
         self.reason = ""
         self._mesh.restrict_to(None)
         self._discovery.restrict_to(None)
@@ -59,18 +61,20 @@ class SimulatedPartition:
             self.agent.resume()
 
     def connected_peers(self, cls: TrafficClass) -> list[str]:
-        """With whom this node has such a link."""
+        """Return the peers to which this node has a connection of this class."""
         return self._mesh.peers_up(cls)
 
     def serve(self, handler: Callable[[bytes], Awaitable[bytes]]) -> None:
-        """Who answers the words of voters. It raises ValueError for one that it cannot read."""
+        """Set the handler for drill messages from voters. It must raise `ValueError` for a malformed message."""
         self._handler = handler
 
     async def send(self, node_id: str, message: bytes) -> bytes:
-        """The answer of a node, silent or not. Raises Unavailable. The caller holds the timeout."""
+        """Send a drill message to a node, even a partitioned one. The caller sets the timeout. Raises
+        `Unavailable`.
+        """
         if node_id == self._mesh.node_id and self._handler is not None:
             return await self._handler(message)
-        known = self._discovery.get(node_id)  # the mesh forgets a worker that gossip takes for dead
+        known = self._discovery.get(node_id)  # the mesh drops workers that gossip considers dead
         address = self._mesh.address_of(node_id) or (known.address if known is not None else "")
         if not address:
             raise Unavailable("its address is not known")

@@ -1,4 +1,4 @@
-"""At which nodes people's starts arrive, as the leader sees it: `home.py` goes by that."""
+"""Counts, on the leader, the execution starts that users send to each node. `home.py` uses the counts."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ if TYPE_CHECKING:
 
 
 class StartCounter:
-    """Counts since this node has started. Only a node that has a region and may lead keeps them."""
+    """Counts starts per node since this process started. Used only on nodes that have a region and can lead."""
 
     def __init__(self, node_id: str) -> None:
         self._node_id = node_id
         self._totals: Counter[str] = Counter()
 
     def count_local(self, starts: int) -> None:
-        """They were given to this node's engine."""
+        """Count starts that were submitted to this node's engine."""
         self._totals[self._node_id] += starts
 
     def count_forwarded(self, node_id: str, starts: int) -> None:
-        """`node_id` has sent them to this leader."""
+        """Count starts that `node_id` forwarded to this leader."""
         if node_id != self._node_id:
             self._totals[node_id] += starts
 
     def uncounted(self, start: ExecutionStarter) -> ExecutionStarter:
-        """For what a node starts by itself: schedules and triggers are wherever the leader is."""
+        """Wrap `start` so that it is not counted. Triggers use this, because they always run where the leader is."""
 
         async def start_uncounted(
             requests: Sequence[StartRequest], *, wait_s: float = 0.0
@@ -41,7 +41,7 @@ class StartCounter:
         return start_uncounted
 
     def by_region(self, regions: dict[str, str]) -> Counter[str]:
-        """`regions`: of each member. Who is none any more is forgotten."""
+        """Return the totals per region, given each member's region. Counts of former members are discarded."""
         self._totals = Counter({id: total for id, total in self._totals.items() if id in regions})
         found: Counter[str] = Counter()
         for id, total in self._totals.items():

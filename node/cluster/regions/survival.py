@@ -1,4 +1,4 @@
-"""Which losses of a region the voters survive. Pure."""
+"""A pure function that finds the regions whose loss would stop the cluster."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class RegionVote(NamedTuple):
-    """A voter."""
+    """The region and health of one voter."""
 
     region: str
     is_working: bool = True
@@ -16,8 +16,7 @@ class RegionVote(NamedTuple):
 
 
 def fatal_regions(votes: Iterable[RegionVote]) -> list[str]:
-    """Regions without which the working voters are no majority, or none of them could stay leader. []: the loss of any
-    is survived."""
+    """Return the regions whose loss would leave no working majority, or no voter that can lead."""
     votes = list(votes)
     working = Counter(vote.region for vote in votes if vote.is_working)
     leading = {vote.region for vote in votes if vote.is_working and not vote.is_witness}

@@ -1,12 +1,12 @@
-"""Where voters should stand, and by which steps they get there. Pure: it counts nodes, and knows neither ids nor time.
+"""Plans the placement of voters across regions. The module is pure, and works on counts without ids or time.
 
-The log changes one voter at a time. `way` looks at all that `STEPS_MAX` such changes can reach, and takes the shortest
-way to the best of it. What is best does not depend on where the search began, so a leader that remembers nothing goes
-on where another has stopped, and no way leads back.
+Raft changes one voter at a time. `plan_placement` examines every configuration within `STEPS_MAX` changes, and returns
+the shortest path to the best one. The ranking does not depend on the starting point, so a new leader continues where
+the last one stopped, and plans never cycle.
 
-A step is safe if a working majority is left, with a voter that may lead, and no region becomes fatal that was not
-(`survival.py`). Two steps are taken though they are not, because a cluster that is to grow has no other: from one
-voter to two, and from 1-1-1 to four on the way to five.
+A step is safe if it leaves a working majority that includes a voter that can lead, and makes no additional region fatal
+(`survival.py`). Two unsafe steps are allowed, because a cluster cannot grow without them: from one voter to two, and
+from 1-1-1 to four on the way to five.
 """
 
 from __future__ import annotations
@@ -19,23 +19,29 @@ from typing import Final, Literal, NamedTuple
 from node.cluster.regions.survival import RegionVote, fatal_regions
 
 STEPS_MAX: Final = 4
-"""Enough to replace a voter with the help of another. Longer ways are gone in parts, each of which is a gain."""
+"""The search depth, enough to replace a voter using a temporary one. Longer paths are taken in improving stages."""
 SPREAD_VOTERS: Final = 5
-"""Over three regions: the fewest with two at home, one of which can restart without the leader moving away."""
+"""The voter count for three regions. It is the smallest with two at home, so a restart keeps the leader there."""
 NEW_REGION: Final = "NAME"
-"""Any region that has no voter; none can be called so."""
+"""A placeholder for any region without a voter. It is not a valid region name."""
 
 VoterCondition = Literal["gone", "lost", "leaving", "away", "good"]
-"""`good`: it works, or has no vote and could get one. `away`: it is expected back. `lost`: no longer. `leaving`: it
-works, and is to give up its vote. `gone`: the same, and it does not work."""
+"""The condition of a node, for placement.
+
+- `good`: a working voter, or a node that could become one.
+- `away`: down, and expected back.
+- `lost`: down, and no longer expected back.
+- `leaving`: working, but must give up its vote.
+- `gone`: not working, and must give up its vote.
+"""
 _KINDS: Final[tuple[VoterCondition, ...]] = ("gone", "lost", "leaving", "away", "good")
 
 _SAFE, _THIN, _NARROW = range(3)
-"""The worst of a way: nothing; for a step the loss of fewer nodes is survived; that of fewer regions."""
+"""The risk levels of a plan: none, temporarily tolerating fewer node failures, or fewer region failures."""
 
 
 class VoterGroup(NamedTuple):
-    """Nodes that are alike."""
+    """A group of nodes that are interchangeable for placement."""
 
     region: str
     is_witness: bool
@@ -45,51 +51,51 @@ class VoterGroup(NamedTuple):
 
 
 class PlacementStep(NamedTuple):
-    """One of `group` gets a vote, or loses it."""
+    """The promotion or removal of one node in `group`."""
 
     group: VoterGroup
     is_promotion: bool
 
 
 class PlacementPlan(NamedTuple):
-    """No steps: nothing better can be reached."""
+    """The steps to the best reachable placement. There are none if no better placement is reachable."""
 
     steps: tuple[PlacementStep, ...] = ()
-    is_needed: bool = False  # False: the voters are sound as they are, and would only stand better
+    is_needed: bool = False  # False if the plan only optimizes a sound placement
 
 
 class SuggestedNode(NamedTuple):
-    """A node that is not there."""
+    """A node that the operator could add."""
 
-    region: str  # or ELSEWHERE
+    region: str  # or `NEW_REGION`
     is_witness: bool
 
 
 class _Flaws(NamedTuple):
-    """Of a set of voters, the worst first; less is better."""
+    """The flaws of a set of voters, most serious first. Lower values are better."""
 
     is_unfit_to_rest: bool  # an even number, or too many
     has_witness_majority: bool
     has_fatal_region: bool
-    is_fragile: bool  # the loss of one node stops it, and there are nodes enough to do better
+    is_fragile: bool  # one failure stops it, although enough nodes exist to avoid that
     leaving: int
-    crowding: int  # how far the fullest region is from having no majority
+    crowding: int  # votes that the largest region must lose to have no majority
     off_number: int
     lost: int
 
 
-_Counts = tuple[int, ...]  # how many of each group vote
+_Counts = tuple[int, ...]  # the number of voters in each group
 
 
 def can_spread(groups: tuple[VoterGroup, ...]) -> bool:
-    """Are there nodes for voters that survive the loss of any region?"""
+    """Return whether there are enough nodes for a placement that survives the loss of any region."""
     usable = [group for group in groups if group.kind in ("good", "away")]
     leading = {group.region for group in usable if not group.is_witness}
     return len({group.region for group in usable}) >= 3 and len(leading) >= 2
 
 
 def voters_wanted(groups: tuple[VoterGroup, ...], voters: int) -> int:
-    """`voters`: of `--voters`. Who asks for one gets one."""
+    """Return the target number of voters, given the `--voters` setting. A setting of 1 is never raised."""
     return max(voters, SPREAD_VOTERS) if voters > 1 and can_spread(groups) else voters
 
 
@@ -97,7 +103,11 @@ def voters_wanted(groups: tuple[VoterGroup, ...], voters: int) -> int:
 def plan_placement(
     groups: tuple[VoterGroup, ...], order: tuple[str, ...], voters: int, *, ignore_region_risk: bool = False
 ) -> PlacementPlan:
-    """`order`: the regions, home first, then the nearest. `is_bold`: as if regions could not be lost meanwhile."""
+    """Return the shortest plan to the best reachable placement.
+
+    `order` lists home first, then the other regions by distance. `ignore_region_risk` assumes that no region fails
+    during the change.
+    """
     return _Search(groups, order, voters, ignore_region_risk=ignore_region_risk).best()
 
 
@@ -105,7 +115,7 @@ def plan_placement(
 def suggest_nodes(
     groups: tuple[VoterGroup, ...], order: tuple[str, ...], voters: int
 ) -> tuple[SuggestedNode, ...]:
-    """Where one more node would open a way, if there is none: a witness if that is enough."""
+    """Return the nodes that would each make a safe plan possible, preferring a witness where one is enough."""
     is_leaving = any(group.kind == "leaving" for group in groups)
     voting = {group.region for group in groups if group.voting}
     found = []
@@ -151,10 +161,10 @@ class _Search:
         end = min((counts for counts in reached if flaws[counts] == least), key=rank)
         return PlacementPlan(reached[end][1], is_needed=least < flaws[self._start])
 
-    # ---- what can be reached ------------------------------------------------------------------------------------
+    # ---- reachable placements ------------------------------------------------------------------------------
 
     def _reach(self) -> dict[_Counts, tuple[int, tuple[PlacementStep, ...]]]:
-        """Each with the least risk, then the fewest steps, then in the order of `_moves`."""
+        """Return the best path to each reachable placement: by risk, then by length, then in the order of `_moves`."""
         reached: dict[_Counts, tuple[int, tuple[PlacementStep, ...]]] = {self._start: (_SAFE, ())}
         losses_min = min(self._survived(self._start)[1], self._wanted // 2)
         front = dict(reached)
@@ -166,7 +176,7 @@ class _Search:
                     if losses < 0:
                         continue
                     if risk == _NARROW and sum(counts) == 4 and len(steps) == 1 and (fatal or sum(after) < 5):
-                        continue  # four are passed only on the way to five that survive
+                        continue  # four voters are allowed only on the way to a resilient five
                     worst = max(risk, _THIN if losses < losses_min else _SAFE)
                     if not self._ignore_region_risk and not self._is_safe(counts, after):
                         if steps or not self._may_pass(step):
@@ -178,8 +188,10 @@ class _Search:
         return reached
 
     def _moves(self, counts: _Counts, left: int) -> Iterator[tuple[PlacementStep, _Counts]]:
-        """The dead go first, then newcomers vote, then the living go. Who has lost its vote has left the log: it does
-        not get one again on the same way."""
+        """Yield the possible steps: removals of dead voters, then promotions, then removals of live voters.
+
+        A removed voter has left Raft, so the same plan cannot promote it again.
+        """
 
         def changed(at: int, by: int) -> tuple[PlacementStep, _Counts]:
             return PlacementStep(self._groups[at], by > 0), (*counts[:at], counts[at] + by, *counts[at + 1 :])
@@ -195,7 +207,7 @@ class _Search:
         )
 
     def _is_safe(self, before: _Counts, after: _Counts) -> bool:
-        """As things are, and as they will be when those that are away are back."""
+        """Return whether the step adds no fatal region, both now and after absent voters return."""
         return all(
             self._survived(after, optimistic=optimistic)[0]
             <= self._survived(before, optimistic=optimistic)[0]
@@ -203,12 +215,15 @@ class _Search:
         )
 
     def _may_pass(self, step: PlacementStep) -> bool:
-        """The two first steps that are not safe."""
+        """Return whether this is one of the two unsafe first steps that are allowed."""
         voters = sum(self._start)
         return step.is_promotion and (voters == 1 or (voters == 3 and not self._survived(self._start)[0]))
 
     def _survived(self, counts: _Counts, *, optimistic: bool = False) -> tuple[frozenset[str], int]:
-        """The fatal regions, and how many nodes may be lost; -1: it has stopped. `hopeful`: those away are back."""
+        """Return the fatal regions and the number of tolerated node failures, which is negative for a stopped cluster.
+
+        With `optimistic`, voters that are away count as working.
+        """
         optimistic = optimistic and self._has_away
         if (counts, optimistic) not in self._known:
             working = ("good", "leaving", "away") if optimistic else ("good", "leaving")
@@ -223,13 +238,13 @@ class _Search:
             self._known[counts, optimistic] = frozenset(fatal_regions(votes)), min(to_spare, leaders - 1)
         return self._known[counts, optimistic]
 
-    # ---- what is better -----------------------------------------------------------------------------------------
+    # ---- ranking -------------------------------------------------------------------------------------------
 
     def _count(self, counts: _Counts, *kinds: VoterCondition) -> int:
         return sum(count for group, count in zip(self._groups, counts, strict=True) if group.kind in kinds)
 
     def _by_region(self, counts: _Counts) -> tuple[Counter[str], Counter[str]]:
-        """Voters that work or are expected back: those that may lead, and witnesses."""
+        """Count the full voters and the witnesses per region, including those that are expected back."""
         found: tuple[Counter[str], Counter[str]] = Counter(), Counter()
         for group, count in zip(self._groups, counts, strict=True):
             if count and group.kind not in ("gone", "lost"):
@@ -253,8 +268,12 @@ class _Search:
         )
 
     def _layout_cost(self, counts: _Counts) -> tuple[int, ...]:
-        """Among sets with the same flaws: as many at home as may be, as many in the nearest region that has so many,
-        the rest to one witness, or to the nearest. Where no loss is survived anyway, home has a bare majority."""
+        """Rank placements that have the same flaws. Lower is better.
+
+        The best has as many voters at home as is safe, the same number in the nearest region that has enough nodes, and
+        the rest on one witness or in the nearest region. If no region loss can be survived anyway, home gets a bare
+        majority.
+        """
         ordinary, witnesses = self._by_region(counts)
         home, *others = self._order
         at_home = sum(counts) // 2 + (not self._is_spread)

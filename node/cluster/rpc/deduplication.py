@@ -1,4 +1,4 @@
-"""Operations by key: what arrives twice is carried out once, and both are answered."""
+"""Deduplicates operations by key. A request that arrives twice runs once, and both senders get the outcome."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ T = TypeVar("T")
 
 
 class Deduplicator(Generic[T]):
-    """Owner of the operations under way, and of the outcomes of the last `keep_s`.
+    """Tracks running operations, and the outcomes of those that finished in the last `keep_s` seconds.
 
-    `kept_max` bounds the outcomes: the oldest go first. They only matter for requests that a broken link delivers
-    late, within moments; what was carried out before is also found in the replicated state.
+    At most `kept_max` outcomes are retained, and the oldest are evicted first. They matter only for requests that a
+    broken connection delivers slightly late. Older operations are found in the replicated state.
     """
 
     def __init__(self, *, keep_s: float, kept_max: int, clock: Callable[[], float]) -> None:
@@ -22,7 +22,7 @@ class Deduplicator(Generic[T]):
         self._kept_max = kept_max
         self._clock = clock
         self._loop = asyncio.get_running_loop()
-        self._in_flight: dict[str, list[asyncio.Future[T]]] = {}  # -> who waits
+        self._in_flight: dict[str, list[asyncio.Future[T]]] = {}  # key -> waiters
         self._outcomes: dict[str, T] = {}
         self._order: deque[tuple[float, str]] = deque()
         self.joined_total = 0
@@ -31,7 +31,9 @@ class Deduplicator(Generic[T]):
         return len(self._in_flight) + len(self._outcomes)
 
     def join(self, key: str) -> asyncio.Future[T] | None:
-        """The outcome of the operation under this key, for this caller alone; None when there is none."""
+        """Return a new future for the outcome of the operation with this key, or None if there is no such
+        operation.
+        """
         waiting = self._in_flight.get(key)
         stored = self._outcomes.get(key)
         if waiting is None and stored is None:
@@ -45,7 +47,7 @@ class Deduplicator(Generic[T]):
         return future
 
     def begin(self, key: str) -> asyncio.Future[T]:
-        """A new one. Its owner ends it by `keep` or `forget`, exactly once."""
+        """Register a new operation. The caller must end it exactly once, with `complete` or `forget`."""
         assert key not in self._in_flight, "an operation is begun once"
         assert key not in self._outcomes, "an operation is begun once"
         future: asyncio.Future[T] = self._loop.create_future()
@@ -53,11 +55,11 @@ class Deduplicator(Generic[T]):
         return future
 
     def is_in_flight(self, key: str) -> bool:
-        """Begun and not ended."""
+        """Return whether the operation has started and not yet ended."""
         return key in self._in_flight
 
     def complete(self, key: str, outcome: T, *, late: T | None = None) -> None:
-        """It is decided. `late`: what those are answered that join from now on, if it is something smaller."""
+        """Deliver the outcome and retain it. `late` is an optional smaller value to retain for later duplicates."""
         self.forget(key, outcome)
         now = self._clock()
         self._outcomes[key] = outcome if late is None else late
@@ -65,7 +67,7 @@ class Deduplicator(Generic[T]):
         self._expire(now)
 
     def forget(self, key: str, outcome: T) -> None:
-        """It had no effect, or nobody knows: those who wait are told, and a repetition looks for itself."""
+        """Deliver the outcome without retaining it, for an operation that had no effect or an unknown one."""
         for future in self._in_flight.pop(key):
             if not future.done():
                 future.set_result(outcome)

@@ -1,7 +1,8 @@
-"""The leader's side of forwarding: what the other nodes ask of the engine here. `forward.py` has the rules and why.
+"""The leader's side of request forwarding. `forwarding.py` explains the protocol.
 
-Registered on every node that has a replica; answers while it leads. Starts that arrive in one turn of the loop become
-one call of the coordinator, in a task of this server: a link that breaks takes the waiting away, never the start.
+Every node with a replica registers this server, which responds only while the node leads. Starts that arrive in one
+event loop iteration are batched into one coordinator call. That call runs in the server's own task, so a broken
+connection cancels the wait but never the start.
 """
 
 from __future__ import annotations
@@ -46,13 +47,13 @@ from node.identity.node_roles import role_forbidden_error
 from node.values.classified_inputs import CLASSIFICATION_NEEDED
 from node.values.policy_keys import KEYS_NEEDED
 
-_MANY_SLICE: Final = 8  # reads in one turn of the loop: about a millisecond
-_MANY_BYTES_MAX: Final = 4 * 1024 * 1024  # of their answers together; the rest is asked for one by one
+_MANY_SLICE: Final = 8  # reads per event loop iteration, about 1 ms
+_MANY_BYTES_MAX: Final = 4 * 1024 * 1024  # total response size; the rest is requested individually
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EngineServerSettings:
-    """Numbers of the leader's side."""
+    """Settings for the leader's side of request forwarding."""
 
     office_wait_s: float = 2.0
     """Time that requests wait while a newly elected leader applies its log. The forwarding node then retries them."""
@@ -67,7 +68,7 @@ class EngineServerSettings:
 
 
 class _StartOutcome(msgspec.Struct, gc=False):
-    """Outcome of a start: its execution as it was when it was accepted (or only its id), or an error."""
+    """The outcome of a start: the execution as it was accepted (or only its id), or an error."""
 
     id: str = ""
     view: ExecutionView | None = None
@@ -79,7 +80,7 @@ _NO_EFFECT: Final = (NotLeader, Unavailable, OutcomeUnknown)
 
 
 class EngineServer:
-    """Answers for one coordinator: questions, and the methods of `wire.py`. `close()` when the node stops."""
+    """Serves queries, mutations and the methods in `wire.py` for one coordinator. Call `close` at shutdown."""
 
     def __init__(
         self,
@@ -106,7 +107,7 @@ class EngineServer:
         self._batch: list[StartRequest] = []
         self._batch_term = 0
         self._tasks: dict[asyncio.Task[None], tuple[int, Callable[[], None]]] = {}
-        """-> (the term in which it may have an effect, what to do when it has ended however)."""
+        """Maps each task to the term in which it may take effect, and a callback for when it ends in any way."""
         self.starts_total = 0
         self.arrivals: StartCounter | None = None
         watch.add_listener(self._leader_changed)
@@ -130,7 +131,7 @@ class EngineServer:
         }
 
     async def close(self) -> None:
-        """What is being started is left to the log; those who wait for it are told that nobody knows."""
+        """Cancel pending work. Proposed entries may still commit, so waiting callers get `OutcomeUnknown`."""
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
@@ -138,7 +139,7 @@ class EngineServer:
             await asyncio.wait(tasks)
 
     def stats(self) -> dict[str, Any]:
-        """Counts for `/v1/status`."""
+        """Return the counters for `/v1/status`."""
         return {
             "starts_total": self.starts_total,
             "starts_remembered": len(self._starts),
@@ -146,16 +147,16 @@ class EngineServer:
             "commands_joined_total": self._commands.joined_total,
         }
 
-    # ---- office -----------------------------------------------------------------------------------------------
+    # ---- leadership ----------------------------------------------------------------------------------------
 
     def _leader_changed(self, leader_id: str | None, term: int) -> None:
-        """What was begun in another term must not reach the log in this one."""
+        """Cancel the work of other terms, which must not reach the log in this one."""
         for task, (begun_in, _) in self._tasks.items():
             if leader_id != self._node_id or term != begun_in:
                 task.cancel()
 
     async def _check_leadership(self, term: int | None = None) -> None:
-        """Returns while this node leads, in this very `term`; raises NotLeader (nothing was done)."""
+        """Raise `NotLeader` unless this node leads, and does so in `term` if one is given."""
         watch = self._watch
         if watch.leader_id == self._node_id and not self._coordinator.is_leading:
             try:
@@ -179,7 +180,7 @@ class EngineServer:
     def _spawn(
         self, work: Coroutine[Any, Any, None], term: int, name: str, after: Callable[[], None]
     ) -> None:
-        """`after` is called when the task has ended, also when it was cancelled before its first step."""
+        """Run `work` in a task, and call `after` when it ends, even if it is cancelled before it starts."""
         task = self._loop.create_task(work, name=name)
         self._tasks[task] = (term, after)
         task.add_done_callback(self._ended)
@@ -188,7 +189,7 @@ class EngineServer:
         _, after = self._tasks.pop(task)
         after()
         if not task.cancelled():
-            task.result()  # an error here is a bug: the loop's exception handler ends the node
+            task.result()  # an error here is a bug; the loop's exception handler stops the node
 
     # ---- starts -----------------------------------------------------------------------------------------------
 
@@ -232,7 +233,7 @@ class EngineServer:
     def _flush(self) -> None:
         batch, self._batch = self._batch, []
         if not batch:
-            return  # flushed before its turn
+            return  # already flushed
         if self._batch_term == self._watch.term:
             self._spawn_start(self._start_all(batch), batch, self._batch_term)
             return
@@ -259,7 +260,10 @@ class EngineServer:
             self._record_outcome(request.execution_id, result)
 
     async def _start_in_doubt(self, request: StartRequest) -> None:
-        """It may be in the log of an earlier term: everything of that which can ever count is applied here by now."""
+        """Start the execution unless an earlier attempt already did.
+
+        Every entry from an earlier term that can still commit has been applied here by now.
+        """
         try:
             view = await self._coordinator.get(request.execution_id, stale=True, expects=False)
         except NotFound:
@@ -275,9 +279,8 @@ class EngineServer:
             CLASSIFICATION_NEEDED,
             Conflict.code,
         ):
-            self._starts.forget(
-                key, _StartOutcome(error=result)
-            )  # it comes again, with keys, marks or `known_as`
+            # will be resent with keys, classification or `known_as`
+            self._starts.forget(key, _StartOutcome(error=result))
         elif isinstance(result, _NO_EFFECT):
             self._starts.forget(key, _StartOutcome(error=result))
         elif isinstance(result, ThaiyyalError):
@@ -296,7 +299,7 @@ class EngineServer:
             try:
                 wait_s = max(deadline - self._loop.time(), 0.0) if call.wait_s > 0 else 0.0
                 view = await self._coordinator.get(outcome.id, wait_s=wait_s, stale=True, expects=False)
-            except Overloaded:  # too many wait: it is started, and that is the answer
+            except Overloaded:  # too many waiters; report only that it started
                 view = view or await self._coordinator.get(outcome.id, stale=True, expects=False)
             except _NO_EFFECT:
                 if view is None:
@@ -306,7 +309,7 @@ class EngineServer:
             view = msgspec.structs.replace(view, deduplicated=outcome.deduplicated)
         return wire.StartResponse(view, None, waited)
 
-    # ---- commands ---------------------------------------------------------------------------------------------
+    # ---- mutations -----------------------------------------------------------------------------------------
 
     async def _command(self, caller: str, payload: bytes) -> bytes:
         call = self._read_command(payload)
@@ -343,7 +346,7 @@ class EngineServer:
             text = "this node ceased to lead while it carried out the request"
             self._commands.forget(operation, OutcomeUnknown(text))
 
-    # ---- reading ----------------------------------------------------------------------------------------------
+    # ---- queries -------------------------------------------------------------------------------------------
 
     def _query_handler(
         self, read: Callable[[bytes], Query[Any]]
@@ -357,7 +360,7 @@ class EngineServer:
         return answer
 
     def _check_sender_role(self, caller: str, query: Query[Any] | Mutation[Any]) -> None:
-        """Raises RequestInvalid for a worker that asks what is for voters."""
+        """Raise `RequestInvalid` if a worker sends a request that is restricted to voters."""
         if query.asked_by == "voters" and self._calls.role_of(caller) == "worker":
             raise role_forbidden_error(self._node_id, type(query).__name__, "worker")
 
@@ -401,7 +404,7 @@ class EngineServer:
         return [_encode_result(next(views if method == wire.GET else others)) for method, _ in reads]
 
     async def _events(self, caller: str, payload: bytes) -> AsyncIterator[bytes]:
-        """What has been in pages, then what comes, one by one; the empty list at the end of the execution."""
+        """Stream past events in pages, then new ones as they occur. An empty list signals the end of the execution."""
         call = wire.decode_events(payload)
         await self._check_leadership()
         async with contextlib.aclosing(
@@ -421,7 +424,7 @@ class EngineServer:
         answer, error = b"", None
         try:
             answer = await self._served[call.method](caller, call.payload)
-        except (Conflict, NotFound) as refused:  # these tell of the state, too
+        except (Conflict, NotFound) as refused:  # these errors reveal state too
             error = wire.to_wire(refused)
         return wire.encode(wire.IndexedResponse(self._coordinator.replica.applied_index, answer, error))
 
@@ -431,7 +434,7 @@ class EngineServer:
 
 
 def _encode_result(answer: object) -> bytes | wire.WireError | None:
-    """What another leader may answer is left to the asker's own patience."""
+    """Encode the result of one read. Errors that another leader might not raise become None, so the sender retries."""
     if not isinstance(answer, ThaiyyalError):
         return wire.encode(answer)
     return None if isinstance(answer, _NO_EFFECT) else wire.to_wire(answer)

@@ -1,4 +1,4 @@
-"""The events of an execution in pages, for another node."""
+"""Groups the events of an execution into pages, for streaming to another node."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from typing import Final
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionEvent
 
-_EVENTS_PAGE: Final = 500  # events in one chunk; some 50 kB
-_EVENTS_WAITING_MAX: Final = 1000  # gathered and not yet sent; then the gathering waits
+_EVENTS_PAGE: Final = 500  # events per chunk, about 50 kB
+_EVENTS_WAITING_MAX: Final = 1000  # unsent events at which reading pauses
 
 
 async def event_pages(
     coordinator: Coordinator, execution_id: str, after: int, *, stale: bool = False
 ) -> AsyncGenerator[list[ExecutionEvent], None]:
-    """The coordinator's events, those that are there together in one list."""
+    """Yield an execution's events, with those that are available at the same time in one list."""
     waiting: deque[ExecutionEvent] = deque()
     changed = asyncio.Event()
 

@@ -1,64 +1,65 @@
-"""The engine of every node: here when this node leads, else at the node that does. Clients never see which.
+"""The engine of every node, which runs requests locally on the leader and forwards them everywhere else.
 
-## Nothing is lost, nothing is started twice
+Clients cannot tell the difference.
 
-A start has its execution id before it is sent anywhere, so a repetition can be told from a new one; the state machine
-joins a second `Start` to a *live* execution of that id. What it cannot do is to remember every id for ever: an
-execution that has ended leaves the hot state, and a `Start` of its id applied then would run it again. So no second
-`Start` of an id may reach the log unless the first one is certainly dead. Four rules see to that.
+## Exactly-once starts
 
-1. **One attempt at a time.** A node tries again only when the attempt before has failed, or was given up because
-   another leader (or another term of the same one) is known.
-2. **Every attempt after the first is *in doubt*.** The leader looks for the id (live state, ended in memory,
-   history.db) before it proposes. It does not matter what the failure before was called: the look costs little.
-3. **A start is bound to a term.** The request names the term in which the sender believes the receiver to lead. A node
-   that does not lead in exactly this term refuses. When its term ends, what it has not proposed yet is cancelled (and
-   what waits in the coordinator's inbox is refused there), so that nothing of one term is proposed in a later one.
-4. **The leader remembers ids** that it is starting, and those of the last minute: who comes with one of them joins.
-   The start runs in a task of the server's own, so that a broken link takes nothing away.
+A start gets its execution id before it is sent, so retries can be recognized. The state machine merges a second `Start`
+into a *live* execution with that id. However, a finished execution leaves the hot state, and a later `Start` with its
+id would run it again. A second `Start` may therefore reach the log only if the first can never commit. Four rules
+ensure this.
 
-Why that is enough. Let A be an attempt at leader L in term T, and B the next one, at M in term U.
+- Rule 1: **One attempt at a time.** A node retries only after the previous attempt failed, or was abandoned because a
+  new leader or term became known.
+- Rule 2: **Every retry is *in doubt*.** The leader looks up the id (in the live state, the finished executions in
+  memory, and history.db) before it proposes. The lookup is cheap, so it is done whatever the earlier error was.
+- Rule 3: **A start is bound to a term.** The request names the term in which the sender believes that the receiver
+  leads, and the receiver rejects it in any other. When a term ends, unproposed starts are cancelled and the coordinator
+  rejects those in its inbox. No start is proposed in a later term.
+- Rule 4: **The leader remembers ids** that it is starting or has started in the last minute. A duplicate joins the
+  original. The start runs in the server's own task, so a broken connection does not cancel it.
 
-- *Same leader, same term (the link broke, or the answer is late).* If A has reached L before B, B joins it (4), or
-  finds its execution or its lasting refusal (4), or starts afresh because A had certainly no effect. If A comes
-  after B (it lay in the buffer of the old link), A joins B. Ids are remembered for a minute; a link that is silent
-  for three seconds is closed, and a process that stood still for longer reads A and B in one go.
-- *Another term, U > T* (another leader; or L deposed and elected again; or restarted). M is in office when the first
-  entry of its term is committed and everything before it is applied. If A's entry is in M's log, it has term T < U
-  and so stands before that entry: it is applied, and the look finds the execution (2). If it is not, it is dead for
-  ever: the log of every later leader has M's first entry, equals M's log before it, and has only terms >= U after it.
-  So the look decides, and also a refusal after it ("overloaded") is definite. A that was not proposed when T ended
-  never is (3): the inbox of L is refused, raft refuses what it has not appended, what is still being compiled is
-  cancelled, and a request that is read later names a term that is over.
-- *M is deposed after its look, or does not know yet that it is.* Then B's entry has term U and fails or commits in
-  that term; whoever tries next looks in a later one. The look and the proposal are of one term because a change of
-  term cancels what lies between them (3).
-- *The same id twice in one term of one leader* is what rule 4 joins.
-- *This node dies.* The client's connection ends unanswered; it repeats under its idempotency key, which is replicated.
+To see why this is enough, let A be an attempt at leader L in term T, and B the next attempt, at leader M in term U.
 
-The client's own idempotency key travels unchanged. If it leads to an earlier execution, each attempt is answered with
-that one: the key is looked up in the apply.
+- *Same leader and term (the connection broke, or the response is late).* If A arrived first, B joins it, finds its
+  execution or its permanent rejection (rule 4), or starts afresh because A certainly had no effect. If A arrives after
+  B, from the old connection's buffer, A joins B. One minute is enough, because a silent connection is closed after
+  three seconds, and a process that was stalled for longer reads A and B together.
+- *A later term, U > T (another leader, or L was re-elected or restarted).* M serves requests once the first entry of
+  its term is committed and all earlier entries are applied. If A's entry is in M's log, it precedes that entry, so the
+  lookup finds the execution (rule 2). If not, it can never commit: every later leader's log contains M's first entry,
+  equals M's log before it, and has only terms >= U after it. The lookup is therefore conclusive, and a rejection after
+  it, such as "overloaded", is definite. If A was not proposed when T ended, it never will be (rule 3): L rejects its
+  inbox, Raft rejects unappended entries, compilation is cancelled, and a request that is read later names a past term.
+- *M is deposed after its lookup, or does not yet know that it was.* B's entry has term U, and fails or commits in that
+  term. The next attempt does its lookup in a later term. A lookup and its proposal share a term, because a term change
+  cancels the work between them (rule 3).
+- *One leader gets the same id twice in one term.* Rule 4 merges the two.
+- *This node dies.* The client gets no response, and retries with its idempotency key, which is replicated.
 
-A `Change` (questions.py) carries an operation id and goes through rules 1, 3 and 4. Each is idempotent besides, in its
-`answer`: a signal gets a key if it has none; a cancel that finds the execution cancelled, a delete that finds nothing,
-a registration of equal content are successes when in doubt. An operation (pause, terminate …) always has a key, which
-the execution remembers, also when it has ended. A signal in doubt that finds its execution ended is `outcome_unknown`,
-because it may have been what ended it.
+The client's idempotency key is forwarded unchanged and looked up when the command is applied. If it matches an earlier
+execution, every attempt returns that execution.
 
-## Waiting survives the leader
+A `Mutation` (`queries.py`) carries an operation id and follows rules 1, 3 and 4. Its `execute` is also idempotent. A
+signal gets a key if it has none. When in doubt, it is a success to cancel a cancelled execution, to delete something
+that is missing, or to register identical content. An operation such as pause or terminate always has a key, which the
+execution remembers even after it ends. An in-doubt signal to a finished execution gives `outcome_unknown`, because the
+signal may have ended it.
 
-With `wait_s` the leader answers at the end of the execution. When another leader is known the attempt is given up and
-the next one, which is in doubt, finds the execution and waits on with what is left of the time: also if the old leader
-still answers, because one that is cut off from the others never learns of the end. Streams of events go on after the
-last `seq` that was passed on; a stream is complete only when the leader says so.
+## Waiting across leader changes
 
-Without a leader a request waits up to `leader_wait_s`, counted anew in each term; then Unavailable, or OutcomeUnknown
-when an attempt may have had an effect.
+With `wait_s`, the leader responds when the execution ends. When a new leader becomes known, the attempt is abandoned,
+and the in-doubt retry finds the execution and waits for the remaining time. This happens even if the old leader is
+still reachable, because a partitioned leader never learns of the end. Event streams resume after the last delivered
+`seq`, and are complete only when the leader says so.
 
-## Several regions
+Without a leader, a request waits up to `leader_wait_s`, counted anew in each term. It then raises `Unavailable`, or
+`OutcomeUnknown` if an attempt may have taken effect.
 
-Then `watch.vicinity` is there (`near/`): replicas of this region answer what a request may read near, and a request
-that waits for a leader ends as soon as this node is cut off.
+## Multiple regions
+
+In a multi-region cluster, `watch.vicinity` is set (see node/cluster/local_reads/). Replicas in this region serve the
+reads that allow it, and a request that waits for a leader fails as soon as this node is cut off.
 """
 
 from __future__ import annotations
@@ -107,14 +108,14 @@ from node.errors import NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Un
 T = TypeVar("T")
 
 _RETRYABLE: Final = (NotLeader, Unavailable, OutcomeUnknown)
-"""After these it is tried again, at whoever leads then."""
+"""The errors after which a request is retried at the current leader."""
 _LINK_LIMITS: Final = ("links.", "calls.")
-"""Limits of the way to the leader, not of its engine."""
+"""The name prefixes of transport limits, as opposed to limits of the leader's engine."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ForwardSettings:
-    """Numbers of forwarding."""
+    """Settings for forwarding requests to the leader."""
 
     leader_wait_s: float = 10.0
     """Time that a forwarded request waits for a responsive leader before it fails. An election takes one or two
@@ -133,17 +134,17 @@ class ForwardSettings:
 
 
 class _Target(NamedTuple):
-    """Who leads, and in which term."""
+    """A leader and its term."""
 
     id: str
     term: int
 
 
 class _RetryState:
-    """The attempts of one request: whom to ask, whether it is a repetition, when to give up."""
+    """Tracks the attempts of one request: its target, whether it is a retry, and when to give up."""
 
     def __init__(self, engine: ClusterEngine, wait_s: float = 0.0, started_at: float | None = None) -> None:
-        """`begun_at`: of the first attempt, when that was before now."""
+        """Start tracking. Pass `started_at` if the first attempt has already been made."""
         self._engine = engine
         self._settings = engine.settings
         self._loop = engine.loop
@@ -156,11 +157,11 @@ class _RetryState:
         self._pause_s = self._settings.pause_s
 
     def wait_left(self) -> float:
-        """Of the client's wait."""
+        """Return the seconds that remain of the client's wait."""
         return max(self.deadline - self._loop.time(), 0.0)
 
     async def target(self) -> _Target:
-        """Who is to be asked now. Raises Unavailable."""
+        """Return the leader to call, waiting for one if necessary. Raises `Unavailable`."""
         watch = self._engine.watch
         if watch.leader_id is None or watch.vicinity is not None:
             left = self._settings.leader_wait_s
@@ -178,7 +179,7 @@ class _RetryState:
         return _Target(watch.leader_id, watch.term)
 
     async def failed(self, error: ThaiyyalError, target: _Target) -> None:
-        """An attempt has failed. Returns when it is worth while to try again; raises when it is time to give up."""
+        """Record a failed attempt and wait until a retry is worthwhile. Raise if it is time to give up."""
         self.in_doubt = True
         if not error.definite:
             self.may_have_applied = True
@@ -200,7 +201,7 @@ class _RetryState:
             await watch.wait_after(target.term, pause_s)
 
     def _final_error(self, error: ThaiyyalError) -> ThaiyyalError:
-        """What the client is told."""
+        """Return the error to report to the client after the last attempt."""
         if self.may_have_applied:
             return OutcomeUnknown(
                 f"the request may or may not have taken effect ({error.message}); "
@@ -210,7 +211,7 @@ class _RetryState:
 
 
 class ClusterEngine:
-    """Implements `coordinator.engine.Engine` on every node; what the API is given. Everything on one event loop."""
+    """Implements `Engine` for the API on every node. It must be used from a single event loop."""
 
     def __init__(
         self,
@@ -224,8 +225,11 @@ class ClusterEngine:
         wall: Callable[[], float] = time.time,
         level: Callable[[], int] = lambda: LEVEL,
     ) -> None:
-        """`local` is None on nodes without a replica. The node's own `EngineServer` must be registered at `calls`.
-        `level`: the feature level of the cluster, as far as this node has heard."""
+        """Create the engine. `local` is None on nodes without a replica.
+
+        The node's own `EngineServer` must be registered with `calls`. `level` returns the cluster feature level that
+        this node knows.
+        """
         self._node_id = node_id
         self._local = local
         self._calls = calls
@@ -245,9 +249,9 @@ class ClusterEngine:
     # ---- attempts ---------------------------------------------------------------------------------------------
 
     def _leader_changed(self, leader_id: str | None, term: int) -> None:
-        """Give up what is under way at another leader, or in another term."""
+        """Abandon the attempts that target another leader or term."""
         if leader_id is None:
-            return  # perhaps only this node lost sight of it
+            return  # the leader may be unreachable only from this node
         now = self.loop.time()
         for moved, target in builtins.list(self._in_flight.items()):
             if target != (leader_id, term):
@@ -256,10 +260,10 @@ class ClusterEngine:
                 moved.reschedule(now)
 
     async def _attempt(self, target: _Target, work: Awaitable[T]) -> T:
-        """Until it has ended or another leader is known; then OutcomeUnknown, and the work is cancelled."""
+        """Await `work`. If another leader becomes known first, cancel it and raise `OutcomeUnknown`."""
         if self.watch.vicinity is not None and current_regional_request.get() is not None:
             work = self.watch.vicinity.unless_cut_off(work)
-        moved = asyncio.Timeout(None)  # timeout() would look for the loop first, which is half of its price
+        moved = asyncio.Timeout(None)  # avoids the loop lookup, half the cost of timeout()
         try:
             async with moved:
                 self._in_flight[moved] = target
@@ -285,7 +289,7 @@ class ClusterEngine:
         payload: Callable[[int, _RetryState], bytes],
         tries: _RetryState,
     ) -> bytes:
-        """The leader's answer, whoever that is by then. Raises what it raises, Unavailable, OutcomeUnknown."""
+        """Call the current leader with retries. Raises its error, `Unavailable` or `OutcomeUnknown`."""
         while True:
             target = await tries.target()
             self._forwarded_total += 1
@@ -304,7 +308,10 @@ class ClusterEngine:
                 await self._refused_by_link(error, tries, target)
 
     async def _refused_by_link(self, error: Overloaded, tries: _RetryState, target: _Target) -> None:
-        """A link that takes nothing says nothing about the attempts before; what the leader refuses is refused."""
+        """Re-raise `Overloaded`, unless it comes from the transport and an earlier attempt may have taken effect.
+
+        A transport rejection says nothing about earlier attempts, so the request is then retried.
+        """
         if not tries.may_have_applied or not error.limit.startswith(_LINK_LIMITS):
             raise error
         await tries.failed(error, target)
@@ -331,7 +338,7 @@ class ClusterEngine:
         resource_id: str,
         wait_s: float = 0.0,
     ) -> bytes:
-        """`asked`: the question, by what is left of the wait."""
+        """Read from a replica in this region, or else from the leader. `build_request` takes the remaining wait."""
         self._check_capacity()
         tries = _RetryState(self, wait_s)
 
@@ -346,19 +353,19 @@ class ClusterEngine:
         return await reads.read(method, payload, from_leader, thing=resource_id, wait_s=wait_s)
 
     async def _await_read(self, reading: Awaitable[bytes]) -> bytes:
-        """A read has no outcome that could be unknown."""
+        """Await a read, converting `OutcomeUnknown` to `Unavailable` because reads have no effect."""
         try:
             return await reading
         except OutcomeUnknown as error:
             raise Unavailable(error.message) from None
 
-    # ---- questions --------------------------------------------------------------------------------------------
+    # ---- queries and mutations -----------------------------------------------------------------------------
 
     async def call_leader(self, question: Query[A] | Mutation[A], *, stale: bool = False) -> A:
-        """See `questions.Ask`."""
+        """Run a query or mutation on the leader. See `LeaderCaller`."""
         read = response_decoder(type(question))
         if isinstance(question, Mutation):
-            if (local := self._replica()) is not None:  # a leader of an older version could not even read it
+            if (local := self._replica()) is not None:  # an older leader could not even decode it
                 level = local.replica.schema.level_of(question.__struct_config__.tag)
                 local.check_level(max(level, question.feature_level))
             answer: A = read(await self._command(self._with_unique_key(question)))
@@ -378,11 +385,11 @@ class ClusterEngine:
         return await self._read(question, read)
 
     def _replica(self) -> Coordinator | None:
-        """This node's, unless it is a standby's."""
+        """Return this node's replica, or None if it has none or is a standby."""
         return None if self._local is None or self.watch.is_standby() else self._local
 
     def _with_unique_key(self, mutation: Any) -> Any:
-        """Under a name that no other change has."""
+        """Give the mutation an idempotency key if it lacks one, and scope a digest key to its tenant."""
         found = once_key_of(mutation.__class__)
         if found is None:
             return mutation
@@ -418,7 +425,7 @@ class ClusterEngine:
             if not left:
                 return results
             tries = _RetryState(self, wait_s, started_at)
-            if wait_s > 0:  # it may have been accepted, and failed while it waited
+            if wait_s > 0:  # it may have been accepted before the wait failed
                 tries.may_have_applied = True
             failure = results[left[0]]
             assert isinstance(failure, ThaiyyalError)
@@ -439,7 +446,7 @@ class ClusterEngine:
         left: builtins.list[int],
         tries: _RetryState,
     ) -> None:
-        """Ask whoever leads until each of `left` has its answer in `results`."""
+        """Forward the requests at the positions in `left` until each has an entry in `results`."""
         while left:
 
             def payload(term: int, tries: _RetryState, positions: Sequence[int] = tuple(left)) -> bytes:
@@ -486,7 +493,7 @@ class ClusterEngine:
             return wire.from_wire(answer.error)
         if answer.waited or view.status in TERMINAL or not tries.wait_left():
             return view
-        try:  # it is started; only the waiting was broken off
+        try:  # it has started; only the wait was interrupted
             later = await self.get(view.id, wait_s=tries.wait_left())
         except ThaiyyalError:
             return view
@@ -497,7 +504,7 @@ class ClusterEngine:
     async def get(
         self, execution_id: str, *, steps: bool = False, wait_s: float = 0.0, stale: bool = False
     ) -> ExecutionView:
-        """See Engine. `stale` is ignored on workers and standbys: what they answer is fresh."""
+        """See `Engine`. Workers and standbys ignore `stale` and return fresh data."""
         local = self._local
         if stale and local is not None and not self.watch.is_standby():
             return await local.get(execution_id, steps=steps, wait_s=wait_s, stale=True)
@@ -525,7 +532,7 @@ class ClusterEngine:
         return wire.decode_view(await self._await_read(self._forward(wire.GET, payload, tries)))
 
     async def together(self, works: Sequence[Callable[[], Coroutine[Any, Any, T]]]) -> list[T]:
-        """See Engine. A leader of an earlier release is asked for each by itself."""
+        """See `Engine`. If the leader runs an older release, the reads are sent individually."""
         return await run_batched(works, self._read_many if self._level() >= GRAPHQL_LEVEL else None)
 
     async def _read_many(self, reads: list[tuple[Caller | None, list[BatchedRead]]]) -> list[BatchedResult]:
@@ -539,7 +546,7 @@ class ClusterEngine:
         ]
 
     async def events(self, execution_id: str, *, after: int = 0) -> AsyncIterator[ExecutionEvent]:
-        """See Engine. Goes on at the next leader after the last event that was passed on."""
+        """See `Engine`. After a leader change, the stream resumes after the last delivered event."""
         if (vicinity := self.watch.vicinity) is not None and allows_local_reads():
             async with contextlib.aclosing(vicinity.reads.events(execution_id, after)) as near:
                 async for found in near:
@@ -563,7 +570,7 @@ class ClusterEngine:
                         self.watch.vicinity.reads.invalidate_floor()
                     if not events:
                         return
-                    tries = _RetryState(self)  # it works: patience begins anew
+                    tries = _RetryState(self)  # progress resets the retry deadline
                     for event in events:
                         if event.seq > after:
                             after = event.seq
@@ -577,10 +584,10 @@ class ClusterEngine:
             except OutcomeUnknown as given_up:
                 raise Unavailable(given_up.message) from None
 
-    # ---- changing ---------------------------------------------------------------------------------------------
+    # ---- mutations -----------------------------------------------------------------------------------------
 
     async def _command(self, command: Mutation[Any]) -> bytes:
-        """Through the node's own server when it leads: one way for commands, which are not the hot path."""
+        """Send a mutation to the leader. Mutations are not the hot path, so the leader also calls its own server."""
         self._check_capacity()
         operation = self._new_operation()
 
@@ -592,7 +599,7 @@ class ClusterEngine:
     def _new_operation(self) -> str:
         return f"{self.rng.getrandbits(96):024x}"
 
-    # ---- figures ----------------------------------------------------------------------------------------------
+    # ---- statistics ----------------------------------------------------------------------------------------
 
     def freshness(self) -> ReplicaFreshness | None:
         """See Engine."""
@@ -603,7 +610,7 @@ class ClusterEngine:
         return ReplicaFreshness(applied_index=replica.applied_index, age_s=age_s)
 
     def stats(self) -> dict[str, Any]:
-        """See Engine: what this node has and does."""
+        """Return this node's own statistics. See `Engine`."""
         stats: dict[str, Any] = self._local.stats() if self._local is not None else {"leading": False}
         stats["forward"] = {
             "under_way": len(self._in_flight),
@@ -638,12 +645,12 @@ _NOT_SENT: Final = Unavailable("nobody was asked")
 
 
 def _resource_id_of(request: Query[Any] | Mutation[Any]) -> str:
-    """The execution or the workflow that it is about; "": something else."""
+    """Return the id of the execution or workflow that the request concerns, or ""."""
     return getattr(request, "execution_id", "") or getattr(request, "workflow_id", "") or ""
 
 
 async def _wait_before_read_retry(pause: Awaitable[None], error: ThaiyyalError) -> None:
-    """Wait before a read goes elsewhere; when there is no time left for that, its own error counts."""
+    """Wait before a read is retried. If time has run out, raise `Unavailable` instead of `OutcomeUnknown`."""
     try:
         await pause
     except OutcomeUnknown:

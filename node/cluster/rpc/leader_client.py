@@ -1,7 +1,7 @@
-"""How a node gets something done that only the leader can do: ask it, and the next one if it is none any more.
+"""Sends requests to the leader, and retries them when leadership changes.
 
-A definite error means that nothing happened, so the question goes out again until `patience_s` is over. After
-OutcomeUnknown only what may happen twice is asked again.
+A definite error means that nothing happened, so the request is retried until `patience_s` has passed. After
+`OutcomeUnknown`, only idempotent requests are retried.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from node.errors import NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
 PAUSE_MIN_S: Final = 0.05
 PAUSE_MAX_S: Final = 1.0
 TRY_TIMEOUT_S: Final = 8.0
-"""Of one try: a leader that stands still is not waited for until patience is over; another may lead by then."""
+"""The timeout of one attempt. A stalled leader must not use up `patience_s`, as another may have been elected."""
 
 
 class LeaderClient:
-    """Asks the leader, wherever it is."""
+    """Calls whichever node is currently the leader."""
 
     def __init__(
         self,
@@ -38,12 +38,12 @@ class LeaderClient:
         self._calls = calls
         self._watch = watch
         self._clock = clock
-        self._rng = rng or random.Random()  # noqa: S311 - of delays
-        self._in_flight: dict[asyncio.Timeout, str] = {}  # what may be asked again, and whom it was asked
+        self._rng = rng or random.Random()  # noqa: S311 - retry jitter
+        self._in_flight: dict[asyncio.Timeout, str] = {}  # the target of each repeatable call
         watch.add_listener(self._leader_changed)
 
     def _leader_changed(self, leader_id: str | None, term: int) -> None:
-        """Who does not lead any more is not waited for."""
+        """Abort repeatable calls to a node that is no longer the leader."""
         for moved, target in list(self._in_flight.items()):
             if leader_id not in (None, target):
                 del self._in_flight[moved]
@@ -64,7 +64,7 @@ class LeaderClient:
             raise OutcomeUnknown(f"{leader} does not lead any more") from None
 
     async def call_local_replica(self, method: str, payload: bytes) -> bytes | None:
-        """What a replica of this region answers to a read, in a cluster of several. None: ask the leader."""
+        """Send a read to a replica in this node's region. Returns None if the leader must be called instead."""
         vicinity = self._watch.vicinity
         if vicinity is None:
             return None
@@ -75,7 +75,7 @@ class LeaderClient:
 
     @property
     def vicinity(self) -> RegionTopology | None:
-        """See LeaderWatch."""
+        """The region topology. See `LeaderWatch`."""
         return self._watch.vicinity
 
     def is_standby(self) -> bool:
@@ -83,7 +83,7 @@ class LeaderClient:
         return self._watch.is_standby()
 
     def is_cut_off(self) -> bool:
-        """Does somebody wait for the running task, at a node that reaches no leader for its region's sake?"""
+        """Return whether this task serves an API request while the node's region is cut off from the leader."""
         vicinity = self._watch.vicinity
         return (
             vicinity is not None and current_regional_request.get() is not None and bool(vicinity.cut_off())
@@ -100,11 +100,13 @@ class LeaderClient:
         once_unknown: Callable[[], None] | None = None,
         final: tuple[type[ThaiyyalError], ...] = (),
     ) -> bytes:
-        """The leader's answer. `once_unknown` is called before a repetition that may come second. After an error of
-        `final` it is not asked again. `try_s`: instead of TRY_TIMEOUT_S, for a question that waits at the leader.
+        """Call the leader and return its response.
 
-        Raises what the leader raised; Unavailable or NotLeader, definite, when no leader took it in `patience_s`;
-        OutcomeUnknown.
+        `once_unknown` is called before a retry that may be a duplicate. Errors of the types in `final` are not retried.
+        `try_s` replaces `TRY_TIMEOUT_S` for requests that wait on the leader.
+
+        Raises the leader's error or `OutcomeUnknown`. Raises `Unavailable` or `NotLeader`, both definite, if no leader
+        accepted the request within `patience_s`.
         """
         deadline = self._clock() + patience_s
         pause_s = PAUSE_MIN_S
@@ -113,7 +115,7 @@ class LeaderClient:
         while True:
             vicinity = self._watch.vicinity
             if vicinity is not None and current_regional_request.get() is None:
-                vicinity = None  # work in the background has its patience
+                vicinity = None  # background work waits for the full `patience_s`
             if vicinity is not None:
                 try:
                     await vicinity.wait_leader(max(deadline - self._clock(), 0.0))

@@ -1,19 +1,21 @@
-"""What any node may ask the node that leads. A question is written once, in the `questions.py` of its feature:
+"""The base classes for requests from any node to the leader: `Query` and `Mutation`.
 
-    class GetKv(Question[KvView], frozen=True, tag=1):
+Define a request in the `queries.py` of its feature:
+
+    class GetKv(Query[KvView], frozen=True, tag=1):
         method = "engine.kv"
         asked_by = "any node"
         tenant: str
         key: str
 
-        async def answer(self, leader: Coordinator) -> KvView: ...
+        async def execute(self, leader: Coordinator) -> KvView: ...
 
-and asked by `await call.ask(GetKv(tenant, key))`. `forward.py` has the rules by which it reaches the leader. Everything
-that was acknowledged before it was asked is in its answer.
+Send it with `await call.call_leader(GetKv(tenant, key))`. `forwarding.py` describes how it reaches the leader. The
+response reflects every write that was acknowledged before the request.
 
-Questions and answers travel between nodes of different versions, as arrays: tags are never reused, new fields go to the
-end, with defaults. Questions of one method are told apart by their tags; one without a tag is alone there. A field of
-`bytes` says what these are (node/values/fields.py): `ask` seals and opens them by that.
+Requests and responses are sent as arrays between nodes of different versions. Never reuse a tag, and add new fields
+last, with defaults. Requests that share a method are distinguished by tag, so an untagged one needs its own method. A
+`bytes` field must declare its content (node/values/fields.py), which determines how it is encrypted and decrypted.
 """
 
 from __future__ import annotations
@@ -48,61 +50,68 @@ A = TypeVar("A")
 COMMAND: Final = "engine.command"
 
 OnceKey = Annotated[str, "once"]
-"""What tells a repetition: under one such text a change is carried out once, however often it is sent. "" makes it one
-of its own."""
+"""An idempotency key. A mutation runs once per key, however often it is sent. "" gets a unique key."""
 OnceDigest = Annotated[str, "once, for its tenant"]
-"""An OnceKey that is made of all that a request says, and stands for that alone. `ask` makes it the tenant's own, and
-keeps it from telling which value is sealed."""
+"""An idempotency key that is a digest of the whole request.
+
+When the request is sent, the key is scoped to the tenant and prevented from revealing an encrypted value.
+"""
 
 
 class Query(Struct, Generic[A], frozen=True, array_like=True):
-    """Its answer changes nothing: it may be asked again."""
+    """A read-only request to the leader, which is safe to retry."""
 
     method: ClassVar[str]
     asked_by: ClassVar[Literal["voters", "any node"]] = "voters"
     is_bare: ClassVar[bool] = False
-    """Its only field travels by itself, in no array."""
+    """Whether the query's only field is sent alone, without the enclosing array."""
     is_near: ClassVar[bool] = False
-    """Any replica answers it rightly. For a route that reads near, one of the asker's region does (near/reading.py)."""
+    """Whether any replica can execute the query, for routes with region-local reads
+    (node/cluster/local_reads/router.py).
+    """
     read_as: ClassVar[Any] = None
-    """What its answer is read as, where that may come with more fields than its type has."""
+    """The type to decode the response as, if it may have more fields than the declared type."""
 
     async def execute(self, leader: Coordinator) -> A:
-        """At the leader, for `current_caller()`. What it raises the asker gets."""
+        """Run the query on the leader for `current_caller()`. Errors are passed on to the sender."""
         raise NotImplementedError
 
 
 class Mutation(Struct, Generic[A], frozen=True, array_like=True):
-    """It changes something: each leader carries it out once."""
+    """A request that changes state. Each leader executes it at most once."""
 
     method: ClassVar[str] = COMMAND
     asked_by: ClassVar[Literal["voters", "any node"]] = "voters"
     feature_level: ClassVar[int] = 1
-    """Where no command has its tag, and says that."""
+    """The required cluster feature level, for a mutation whose tag has no command that declares one."""
     is_remembered: ClassVar[bool] = True
-    """A repetition gets the first answer. Else the state tells repetitions, and each is answered as that is then."""
+    """Whether a duplicate gets the first response. If not, it is executed again and the state must detect it."""
     read_as: ClassVar[Any] = None
-    """As of a question."""
+    """See `Query.read_as`."""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> A:
-        """As of a question. `in_doubt`: an earlier leader may have carried it out. Where a repetition is refused
-        because of its own first time, that is its success."""
+        """Run the mutation on the leader for `current_caller()`. Errors are passed on to the sender.
+
+        If `in_doubt` is set, an earlier leader may have executed it. A rejection that the first attempt caused must
+        then be reported as success.
+        """
         raise NotImplementedError
 
 
 async def execute_linearizable(query: Query[A], leader: Coordinator) -> A:
-    """Everything that was acknowledged before is in it. Raises NotLeader."""
+    """Execute the query after a read barrier, so that it sees all acknowledged writes. Raises `NotLeader`."""
     await leader.read_barrier()
     return await query.execute(leader)
 
 
 class LeaderCaller(Protocol):
-    """What every node has for its API."""
+    """A callable that sends a query or mutation to the leader. Every node has one."""
 
     async def __call__(self, question: Query[A] | Mutation[A], *, stale: bool = False) -> A:
-        """The leader's answer. Raises what the leader raises, Unavailable, and for a change OutcomeUnknown.
+        """Return the leader's response. Raises its error, `Unavailable`, or for a mutation `OutcomeUnknown`.
 
-        `stale`: what this node's own replica knows, at once, if it has one; `Engine.freshness` says how old that is.
+        With `stale`, a query runs immediately on this node's replica, if there is one. `Engine.freshness` gives its
+        age.
         """
         ...
 
@@ -112,20 +121,20 @@ RequestType = type[Query[Any]] | type[Mutation[Any]]
 
 @cache
 def response_type_of(kind: RequestType) -> Any:
-    """The type of its answer."""
+    """Return the response type that a request class declares."""
     [response_type] = get_args(kind.__orig_bases__[0])  # type: ignore[union-attr]
     return response_type
 
 
 @cache
 def response_decoder(kind: RequestType) -> Callable[[bytes], Any]:
-    """For what the leader sends."""
+    """Return a decoder for the leader's response to this type of request."""
     return msgspec.msgpack.Decoder(kind.read_as or response_type_of(kind)).decode
 
 
 @cache
 def once_key_of(kind: RequestType) -> tuple[str, bool] | None:
-    """The name of the field that is an OnceKey, and whether it is an OnceDigest."""
+    """Return the name of the idempotency key field and whether it is a `OnceDigest`, or None if there is none."""
     hints = get_type_hints(kind, include_extras=True)
     found = (name for name in kind.__struct_fields__ if hints[name] in (OnceKey, OnceDigest))
     name = next(found, None)
@@ -133,7 +142,9 @@ def once_key_of(kind: RequestType) -> tuple[str, bool] | None:
 
 
 def to_wire_form(query: Query[Any]) -> object:
-    """As it travels. One that has a tag says it, also without fields: others may be asked by the same method."""
+    """Return the value to encode for a query. A tag is sent even without fields, because queries can share
+    a method.
+    """
     fields = query.__struct_fields__
     if query.is_bare:
         return getattr(query, fields[0])
@@ -147,7 +158,7 @@ def lazy_decoder(kind: Any) -> Callable[[bytes], Any]:
 
 
 def request_decoder(kinds: Any) -> Callable[[bytes], Query[Any]]:
-    """For what `written` gives of a question, or of one of a union."""
+    """Return a decoder that reverses `to_wire_form`, for one query type or a union of them."""
     fields = getattr(kinds, "__struct_fields__", None)
     if fields is not None and not fields:
         return lambda payload: kinds()
@@ -158,8 +169,11 @@ def request_decoder(kinds: Any) -> Callable[[bytes], Query[Any]]:
 
 
 def group_by_method(kinds: Iterable[RequestType]) -> dict[str, Any]:
-    """What is read where a method is asked: a question, or one of several. Raises ValueError for two that cannot be
-    told apart and for a method that nobody may ask, TypeError for one without a method."""
+    """Map each RPC method to the union of its request types.
+
+    Raises `ValueError` if two types cannot be distinguished or no role may call a method, and `TypeError` if a type has
+    no method.
+    """
     found: dict[str, list[RequestType]] = {}
     for kind in kinds:
         if not hasattr(kind, "method"):

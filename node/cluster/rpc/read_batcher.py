@@ -1,8 +1,8 @@
-"""Many pieces of work of which each reads the leader, as the handlers for one level of a GraphQL query do.
+"""Batches the leader reads of many concurrent tasks, such as the resolvers for one level of a GraphQL query.
 
-They run a few at a time, so that no turn of the event loop gets long. One that wants to read is held back until all
-others are, or have ended; then all their reads go to the leader as one call, behind one read barrier. The work itself
-knows nothing of that: it calls `Engine.get` and `ask` as ever.
+The tasks run a few at a time, to keep event loop iterations short. A task that reads is suspended until all the others
+have also read or have ended. The reads are then sent to the leader in one call, with one read barrier. This is
+transparent to the tasks, which use the `Engine` as usual.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from node.errors import ThaiyyalError
 T = TypeVar("T")
 
 BatchedRead = tuple[str, bytes]
-"""A method of the leader, and what it is asked."""
+"""An RPC method of the leader, and the encoded request."""
 BatchedResult = bytes | ThaiyyalError | None
-"""None: ask for this one alone."""
+"""The response or error of one read. None means that it must be sent individually."""
 ReadMany = Callable[[list[tuple[Caller | None, list[BatchedRead]]]], Awaitable[list[BatchedResult]]]
 
 TASKS_PER_ITERATION: Final = 8
-"""Begin or go on in one turn of the loop; each takes some 0.1 ms."""
+"""The number of tasks that start or resume in one event loop iteration. Each takes about 0.1 ms."""
 READS_MAX: Final = 2000
-"""Of one call; more are several."""
+"""The number of reads at which a batch is sent. Further reads go into another call."""
 _PATIENCE_S: Final = 0.025
-"""For those that wait for something else, as for the lines of a voter that is down: then others go on beside them."""
+"""How long tasks that are blocked on something else, such as an unreachable voter, can delay the others."""
 
 _current_batcher: ContextVar[_ReadBatcher | None] = ContextVar("thaiyyal_together", default=None)
 
@@ -38,19 +38,24 @@ _current_batcher: ContextVar[_ReadBatcher | None] = ContextVar("thaiyyal_togethe
 async def run_batched(
     works: Sequence[Callable[[], Coroutine[Any, Any, T]]], read_many: ReadMany | None
 ) -> list[T]:
-    """What each gives, in order; each has a task of its own. Raises what the first of them raises. Without `read_many`
-    each reads by itself."""
+    """Run each function in its own task and return the results in order, or raise the first one's error.
+
+    Without `read_many`, the reads are not batched.
+    """
     return await _ReadBatcher(read_many).run(works)
 
 
 def is_in_batch() -> bool:
-    """Is the running task such a piece of work?"""
+    """Return whether the reads of the running task are batched."""
     batcher = _current_batcher.get()
     return batcher is not None and batcher.can_defer(asyncio.current_task())
 
 
 async def read_in_batch(method: str, payload: bytes) -> bytes | None:
-    """For one that `is_among_others`: the leader's answer; None: ask by yourself. Raises what the leader raises."""
+    """Add a read to the batch and return the leader's response, or None if it must be sent individually.
+
+    Call this only if `is_in_batch()`. Raises the leader's error.
+    """
     batcher = _current_batcher.get()
     assert batcher is not None, "the caller has looked"
     result = await batcher.defer((method, payload))
@@ -60,13 +65,13 @@ async def read_in_batch(method: str, payload: bytes) -> bytes | None:
 
 
 class _ReadBatcher:
-    """Owner of the tasks."""
+    """Runs the tasks of one batch and collects their reads."""
 
     def __init__(self, read_many: ReadMany | None) -> None:
         self._read_many = read_many
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._turns: deque[Callable[[], None]] = deque()
-        """Each lets one task begin, or go on."""
+        """Callbacks that each start or resume one task."""
         self._deferred: dict[Caller | None, list[tuple[BatchedRead, asyncio.Future[BatchedResult]]]] = {}
         self._deferred_count = self._running = self._ended = 0
         self._changed = asyncio.Event()
@@ -106,7 +111,7 @@ class _ReadBatcher:
                 return
             except TimeoutError:
                 free_slots = TASKS_PER_ITERATION
-                if not self._turns:  # those that run may wait for one that is held
+                if not self._turns:  # the running tasks may be waiting for a suspended one
                     await self._read()
         for _ in range(min(free_slots, len(self._turns))):
             self._running += 1
@@ -139,5 +144,5 @@ class _ReadBatcher:
 
 
 def _resolve(future: asyncio.Future[BatchedResult], result: BatchedResult) -> None:
-    if not future.done():  # else its task has given up waiting
+    if not future.done():  # its task may have stopped waiting
         future.set_result(result)

@@ -1,5 +1,4 @@
-"""What replicas give to other nodes: plans for their runners, admission of new members, pages of history, and
-what has changed of late."""
+"""The RPCs that replicas serve: plans for runners, admission of members, history pages and recent changes."""
 
 from __future__ import annotations
 
@@ -23,12 +22,12 @@ HISTORY_PAGE: Final = "history.page"
 HISTORY_RECORD: Final = "history.record"
 CHANGES: Final = "history.changes"
 _LEADER_WAIT_S: Final = 5.0
-_CHANGES_WAIT_S: Final = 2.0  # for a voter that is down, or whose link is not up yet
+_CHANGES_WAIT_S: Final = 2.0  # a voter may be down or not yet connected
 _CHANGES_BYTES: Final = 64 * 1024
 
 
 class ReplicaCalls:
-    """Answers for one replica, and knows where to ask for what it lacks."""
+    """Serves the RPCs of one replica, and fetches the data that it lacks from other voters."""
 
     def __init__(
         self,
@@ -77,10 +76,10 @@ class ReplicaCalls:
             replica.feed.piece(after, min(up_to, replica.applied_index), _CHANGES_BYTES)
         )
 
-    # ---- what is missing here ---------------------------------------------------------------------------------
+    # ---- fetching missing data -----------------------------------------------------------------------------
 
     async def _fetch_page(self, request: bytes) -> bytes:
-        """From the leader; when that is this node, from any other voter whose history is whole."""
+        """Fetch a history page from the leader or, on the leader, from any voter with a complete history."""
         leader = await self._watch.wait(_LEADER_WAIT_S)
         if leader != self._node_id:
             return await join_chunks(self._calls.stream(leader, HISTORY_PAGE, request))
@@ -97,7 +96,9 @@ class ReplicaCalls:
         raise failure
 
     async def _fetch_record(self, execution_id: str) -> bytes | None:
-        """One ended execution, of whichever voter has it. Raises when one that may have it cannot be asked."""
+        """Fetch a finished execution from any voter. Raises `Unavailable` if only an unreachable voter
+        could have it.
+        """
         failure: ThaiyyalError | None = None
         for voter in self._other_voters():
             try:
@@ -114,7 +115,11 @@ class ReplicaCalls:
         return None
 
     async def _fetch_changes(self, after: int, up_to: int) -> FeedPiece | None:
-        """A feed begins when its node does: those that have run for longer may have more. One that is down has not."""
+        """Fetch the longest piece of the change feed that another voter has.
+
+        A feed starts with its node's process, so a voter with a longer uptime may have more. A voter that is down has
+        none.
+        """
 
         async def fetch_from(voter: str) -> FeedPiece | None:
             request = msgspec.msgpack.encode((after, up_to))

@@ -1,4 +1,4 @@
-"""The mesh as the task sessions see it (node/worker/session.py): links of one class."""
+"""Exposes the mesh's task connections to the task sessions (node/worker/task_protocol.py)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.worker.task_protocol import OnFrames
 
 
 class MeshTaskLinks:
-    """`node.worker.session.TaskLinks` over a Mesh."""
+    """Implements `node.worker.task_protocol.TaskTransport` on top of a `Mesh`."""
 
     def __init__(self, mesh: Mesh) -> None:
         self._mesh = mesh

@@ -1,7 +1,7 @@
-"""What a node asks of the node that leads, and what it is answered: msgpack of arrays, over `node.links.calls`.
+"""The requests and responses between a node and the leader's engine, sent as msgpack arrays over `node.peers.rpc`.
 
-Every struct's field order is the format between nodes of different versions: new fields go to the end, with
-defaults; commands keep their tags. Values stay as the codec of the language made them; nothing here is JSON.
+Field order is the wire format between versions. Add new fields last, with defaults, and never change a command's tag.
+Values stay in the workflow language's own encoding, and are never JSON.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ INDEXED: Final = "engine.indexed"
 
 
 class EngineRpc(Protocol):
-    """What forwarding needs of `node.links.calls.Calls`; the errors are described there."""
+    """The subset of `node.peers.rpc.PeerRpc` that forwarding needs. That class documents the errors."""
 
     def serve(self, method: str, handler: Callable[[str, bytes], Coroutine[Any, Any, bytes]]) -> None: ...
 
@@ -61,7 +61,7 @@ class EngineRpc(Protocol):
 
 
 class StartCall(Struct, frozen=True, array_like=True):
-    """Start these. `term`: only as the leader of this term. `in_doubt`: they may have been started before."""
+    """A request to start executions, valid only for the leader of `term`. With `in_doubt`, it may be a duplicate."""
 
     term: int
     in_doubt: bool
@@ -70,7 +70,7 @@ class StartCall(Struct, frozen=True, array_like=True):
 
 
 class WireError(Struct, frozen=True, array_like=True):
-    """A ThaiyyalError as one of several answers."""
+    """A serialized `ThaiyyalError`, for use as one item of a response."""
 
     code: str
     message: str
@@ -87,7 +87,7 @@ class WireError(Struct, frozen=True, array_like=True):
 
 
 class StartResponse(Struct, frozen=True, array_like=True):
-    """Exactly one of `view` and `error`. `waited` is False when the wait was broken off: it may be gone on with."""
+    """The result of one start, with either `view` or `error`. If `waited` is False, the wait can be resumed."""
 
     view: ExecutionView | None
     error: WireError | None = None
@@ -95,7 +95,7 @@ class StartResponse(Struct, frozen=True, array_like=True):
 
 
 class GetCall(Struct, frozen=True, array_like=True):
-    """`Engine.get`."""
+    """The request for `Engine.get`."""
 
     execution_id: str
     steps: bool
@@ -103,21 +103,23 @@ class GetCall(Struct, frozen=True, array_like=True):
 
 
 class BatchReadCall(Struct, frozen=True, array_like=True):
-    """`Engine.together`, from feature level 12 on: by whom they are for, (method, what it is asked) of reads that do
-    not wait. Each has an answer, an error, or None where it is to be asked alone."""
+    """A batch of non-waiting reads, as (method, request) pairs grouped by caller. Requires feature level 12.
+
+    Each read gets a response, an error, or None if it must be sent individually. See `Engine.together`.
+    """
 
     reads: list[tuple[Caller | None, list[tuple[str, bytes]]]]
 
 
 class EventsCall(Struct, frozen=True, array_like=True):
-    """`Engine.events`. The answer is a stream of lists of events; the empty list says that no more will come."""
+    """The request for `Engine.events`. The response is a stream of event lists that ends with an empty list."""
 
     execution_id: str
     after: int
 
 
 class CommandCall(Struct, Generic[C], frozen=True, array_like=True):
-    """Carry this out once. `operation` is the same in every repetition; `term` and `in_doubt` as in StartCall."""
+    """A mutation to execute once. Retries have the same `operation`. See `StartCall` for `term` and `in_doubt`."""
 
     term: int
     operation: str
@@ -126,14 +128,16 @@ class CommandCall(Struct, Generic[C], frozen=True, array_like=True):
 
 
 class IndexedCall(Struct, frozen=True, array_like=True):
-    """Any other call of the engine, from feature level 19 on, by a node of a cluster of several regions."""
+    """Wraps an engine call to also get the leader's applied index. Multi-region clusters use it from
+    feature level 19.
+    """
 
     method: str
     payload: bytes
 
 
 class IndexedResponse(Struct, frozen=True, array_like=True):
-    """Its answer or its refusal, and how far the leader had applied the log then."""
+    """The response or error of a wrapped call, with the leader's applied index at that time."""
 
     applied_index: int
     answer: bytes
@@ -171,7 +175,7 @@ _PLAIN: Final[dict[str, type[ThaiyyalError]]] = {
 
 
 def to_wire(error: ThaiyyalError) -> WireError:
-    """With every field of its class."""
+    """Serialize an error with all the fields of its class."""
     code, message = error.code, error.message
     if isinstance(error, RequestInvalid):
         problems = [(problem.path, problem.message, problem.code) for problem in error.problems]
@@ -190,7 +194,7 @@ def to_wire(error: ThaiyyalError) -> WireError:
 
 
 def from_wire(error: WireError) -> ThaiyyalError:
-    """The error again. One of a class that this version does not know is of unknown outcome."""
+    """Rebuild an error. A class that this version does not know becomes `OutcomeUnknown`."""
     made = _build_error(error)
     vars(made).update(error.places)
     return made

@@ -1,1 +1,5 @@
-"""The audit log as its readers see it, wherever its records are: `Coordinator.audit_log`."""
+"""Reads, searches and verifies the audit log, whether its records are in history.db, in segments or in an archive.
+
+Start with reader.py, which defines `Coordinator.audit_log`. index.py describes the file format of a segment, and
+segment_writer.py creates segments.
+"""

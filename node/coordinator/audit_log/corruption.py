@@ -1,4 +1,4 @@
-"""What a reader says of rows in history.db that are not what the cluster has written."""
+"""Reports rows in history.db that differ from what the cluster wrote."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ log = logging.getLogger(__name__)
 
 
 def report_corruption(what: str) -> Conflict:
-    """The error, after a line in the node's log."""
+    """Log the corruption, and return the error to raise."""
     log.error("what is kept here was changed", extra={"event": "audit.changed_on_disk", "what": what})
     return Conflict(
         f"{what}: history.db was changed or damaged on the disk of a node, and nothing is signed. Restore a backup "
@@ -22,7 +22,7 @@ def report_corruption(what: str) -> Conflict:
 
 
 def decode_audit_row(row: bytes) -> AuditRecord:
-    """Raises Conflict."""
+    """Decode an audit record. Raises Conflict if it is corrupt."""
     try:
         return record_of(row)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):

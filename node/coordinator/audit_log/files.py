@@ -1,4 +1,4 @@
-"""The segments on this node's disk: the folder `audit` of its data directory."""
+"""Manages the audit segments on this node's disk, in the `audit` folder of its data directory."""
 
 from __future__ import annotations
 
@@ -23,24 +23,24 @@ _DRAFT: Final = ".part"
 
 @dataclass(frozen=True, slots=True)
 class SegmentDrafts:
-    """The files of a segment while they are written."""
+    """The temporary files of a segment that is being written."""
 
     records: BinaryIO
     index: BinaryIO
 
 
 class SegmentFiles:
-    """Knows what is there without asking the disk. A `Source` (copies.py)."""
+    """The local `SegmentSource`. It tracks its files in memory, so existence checks need no disk access."""
 
     where = "this node's disk"
 
     def __init__(self, data_dir: Path) -> None:
-        """Blocks. Raises OSError."""
+        """Scan the folder, and delete leftover drafts. This blocks. Raises OSError."""
         self.folder = data_dir / FOLDER
-        self._sizes: dict[str, int] = {}  # by the name of a file
+        self._sizes: dict[str, int] = {}  # By file name.
         self.size = 0
         self.damaged: set[str] = set()
-        """Names of segments whose files were found so."""
+        """The names of segments whose files were found to be damaged."""
         with contextlib.suppress(FileNotFoundError):
             for entry in list(os.scandir(self.folder)):
                 if entry.name.endswith(_DRAFT):
@@ -54,24 +54,24 @@ class SegmentFiles:
             self._sizes[file] = size
 
     def names(self) -> set[str]:
-        """Of the segments that have any file here."""
+        """Return the names of the segments that have at least one file here."""
         return {file.partition(".")[0] for file in self._sizes}
 
     def has(self, segment: AuditSegment) -> bool:
-        """Its records and their index, as far as is known."""
+        """Return whether the segment's records and index are here and not known to be damaged."""
         name = segment.name
         return name + RECORDS in self._sizes and name + INDEX in self._sizes and name not in self.damaged
 
     def has_stamp(self, segment: AuditSegment) -> bool:
-        """Its time stamp."""
+        """Return whether the segment's timestamp file is here."""
         return segment.name + STAMP in self._sizes
 
     async def piece(self, segment: AuditSegment, end: str, start: int, size: int) -> bytes | None:
-        """See Source."""
+        """Read a range of one of the segment's files. See `SegmentSource`."""
         return await self.piece_of(segment.name + end, start, size)
 
     async def piece_of(self, file: str, start: int, size: int) -> bytes | None:
-        """The same by the name of a file."""
+        """Read a range of the file with this name, or return None if it does not exist."""
         if file not in self._sizes:
             return None
         try:
@@ -82,17 +82,17 @@ class SegmentFiles:
 
     @contextlib.contextmanager
     def drafts(self) -> Iterator[SegmentDrafts]:
-        """Two new files, which are removed at the end unless they were kept. Raises OSError."""
+        """Create two temporary files, and delete them on exit unless they were stored. Raises OSError."""
         with _draft(self.folder) as records, _draft(self.folder) as index:
             yield SegmentDrafts(records, index)
 
     async def store(self, segment: AuditSegment, drafts: SegmentDrafts) -> None:
-        """They are this segment, durably. Raises OSError."""
+        """Durably store the drafts as the segment's files. Raises OSError."""
         await self._store({segment.name + RECORDS: drafts.records, segment.name + INDEX: drafts.index})
         self.damaged.discard(segment.name)
 
     async def store_stamp(self, segment: AuditSegment, stamp: bytes) -> None:
-        """Raises OSError."""
+        """Durably store the segment's timestamp. Raises OSError."""
         with _draft(self.folder) as draft:
             draft.write(stamp)
             await self._store({segment.name + STAMP: draft})
@@ -111,7 +111,7 @@ class SegmentFiles:
             self._count(file, size)
 
     async def remove(self, names: Iterable[str]) -> None:
-        """All files of these segments. Raises OSError."""
+        """Delete all files of these segments. Raises OSError."""
         for name in names:
             for file in [name + end for end in SUFFIXES if name + end in self._sizes]:
                 await asyncio.to_thread((self.folder / file).unlink, missing_ok=True)
@@ -131,7 +131,7 @@ def _draft(folder: Path) -> Iterator[BinaryIO]:
 
 
 def read_piece(path: Path, start: int, size: int) -> bytes:
-    """Less at the file's end. Blocks."""
+    """Read up to `size` bytes from offset `start`. This blocks."""
     with path.open("rb") as file:
         file.seek(start)
         return file.read(size)

@@ -1,4 +1,4 @@
-"""The records of sealed segments: from this node's disk, else from another voter, else from an archive."""
+"""Reads finalized audit segments from this node's disk, falling back to other voters and then to an archive."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-_OPEN_MAX: Final = 32  # indexes in memory, some 100 kB each
+_OPEN_MAX: Final = 32  # Cached indexes, of about 100 kB each.
 
 
 class SegmentUnreadable(Unavailable):
@@ -24,29 +24,29 @@ class SegmentUnreadable(Unavailable):
 
 
 class SegmentLost(SegmentUnreadable):
-    """All who could have a segment were asked, and none has it sound."""
+    """Every possible source has responded, and none has an intact copy of the segment."""
 
 
 class FinalizedSegments:
-    """Of one replica."""
+    """Finds a readable copy of a segment, and caches the recently used ones."""
 
     def __init__(self, files: SegmentFiles) -> None:
         self.files = files
         self.other_sources: Callable[[AuditSegment], Sequence[SegmentSource]] = lambda segment: ()
-        """Who else may have a segment, the nearest first."""
+        """Returns the other sources that may have a segment, nearest first."""
         self._open: dict[str, SegmentCopy] = {}
         self._logged_errors: dict[str, str] = {}
 
     async def use(
         self, segment: AuditSegment, work: Callable[[SegmentCopy], Awaitable[T]], *, here: bool = True
     ) -> T:
-        """With the first copy that serves. `here` False: not with this node's. Raises Unread."""
+        """Run `work` on the first readable copy, skipping the local one unless `here`. Raises `SegmentUnreadable`."""
         known = self._open.pop(segment.name, None)
         if here and known is not None and (known.source is self.files or not self.files.has(segment)):
             try:
                 return await self._run_and_cache(known, work)
             except (SegmentDamaged, ThaiyyalError, OSError):
-                pass  # it is opened anew, and the error told then
+                pass  # It is reopened below, which reports the error.
         troubles: list[str] = []
         is_known = True
         for source in [*([self.files] if here else []), *self.other_sources(segment)]:
@@ -57,7 +57,7 @@ class FinalizedSegments:
                 troubles.append(f"{source.where}: {error}")
                 self._report_damage(source, segment, str(error))
             except (ThaiyyalError, OSError) as error:
-                troubles.append(f"{source.where} cannot be asked")  # why is nothing for a tenant
+                troubles.append(f"{source.where} cannot be asked")  # Tenants must not see the cause.
                 self._log_error(source, str(error))
                 is_known = False
         what = f"records {segment.first} to {segment.last} of the audit log (segment {segment.number})"

@@ -1,12 +1,14 @@
-"""The two files of a segment. The records are gzip, a member for each block of them; the index says what is where:
+"""The format of an audit segment's two files.
+
+The records file is gzip, with one gzip member per block of records. The index file has these parts:
 
     magic, number of blocks, length of the head     little-endian
-    offsets    where each block begins in the file of records, and where the last one ends
-    head       msgpack: the blocks, and in which of them each caller, action and tenant is
-    buckets    of targets: four bytes of a target's hash, and the number of a block that has it
+    offsets    the start of each block in the records file, and the end of the last one
+    head       msgpack: the blocks, and which of them contain each caller, action and tenant
+    buckets    for each target: four bytes of its hash, and the number of a block that contains it
 
-The replicated state has the digest of the head, and the head those of blocks and buckets: so each piece that is read is
-checked, wherever it comes from. Only the offsets depend on the zlib that has packed the records.
+The replicated state holds the digest of the head, and the head holds those of the blocks and buckets. Every range can
+therefore be verified, whatever its source. Only the offsets depend on the zlib version that compressed the records.
 """
 
 from __future__ import annotations
@@ -30,38 +32,38 @@ STAMP: Final = ".tsr"
 SUFFIXES: Final = (RECORDS, INDEX, STAMP)
 
 BLOCK_RECORDS: Final = 4096
-"""A power of two: a block is a subtree of the segment's Merkle tree."""
+"""Records per block. It is a power of two, so that a block is a subtree of the segment's Merkle tree."""
 BLOCKS_MAX: Final = -(-RECORDS_MAX // BLOCK_RECORDS)
 NAMES_MAX: Final = 2_000
-"""Callers, actions and tenants that one index knows by name; the blocks of further ones are always looked into."""
+"""Maximum number of callers, actions or tenants that an index lists. Blocks with further names are always searched."""
 HEAD_BYTES_MAX: Final = 8 << 20
 FRONT_BYTES: Final = 64 << 10
-"""Most heads end before."""
+"""The size of the first read of an index, which usually includes the whole head."""
 GZIP: Final = 31
 
 _MAGIC: Final = b"THAIYYAL-INDEX-1"
 _FIXED: Final = struct.Struct("<16sHI")
-_OTHERS: Final = "\n"  # no name has it
+_OTHERS: Final = "\n"  # No name contains a newline.
 _FINGERPRINT_BYTES: Final = 4
 
 
 class SegmentDamaged(Exception):
-    """A copy of a segment is not what the cluster has cut."""
+    """A copy of a segment differs from what the cluster finalized."""
 
 
 class SegmentBlock(Struct, array_like=True, frozen=True, gc=False):
-    """`BLOCK_RECORDS` records, or the rest."""
+    """The index entry of `BLOCK_RECORDS` records, or fewer in the last block."""
 
     since: int
     until: int
     previous: bytes
     root: bytes
-    size: int  # of its lines
+    size: int  # The uncompressed size.
     digest: bytes
 
 
 class SegmentIndexHead(Struct, array_like=True, frozen=True):
-    """A set of blocks is a number with a bit for each, little-endian."""
+    """The head of an index. Each set of blocks is a little-endian bitmap."""
 
     blocks: list[SegmentBlock]
     callers: dict[str, bytes]
@@ -72,10 +74,10 @@ class SegmentIndexHead(Struct, array_like=True, frozen=True):
 
 
 class SegmentIndex:
-    """All of an index but its buckets."""
+    """A segment's parsed index, without the contents of its buckets."""
 
     def __init__(self, front: bytes, digest: bytes) -> None:
-        """`front`: the file up to `front_size`, or more. Raises Damaged."""
+        """Parse and verify an index from at least its first `front_size` bytes. Raises `SegmentDamaged`."""
         begin, end = _head_at(front)
         if sha256(front[begin:end]).digest() != digest:
             raise SegmentDamaged("its index is not the one that the cluster knows")
@@ -87,10 +89,10 @@ class SegmentIndex:
         if self.offsets[0] or any(not 0 < end - start <= 2 * block.size + 99 for block, start, end in spans):
             raise SegmentDamaged("its index has blocks where none can be")
         self.buckets = list(accumulate([size for size, _ in self.head.buckets], initial=end))
-        """Where each begins, and the file ends."""
+        """The offset of each bucket, followed by the size of the file."""
 
     def blocks_with(self, criteria: AuditRecordFilter) -> list[int]:
-        """Those that may have such records, oldest first; not yet by their target."""
+        """Return the blocks that may contain matching records, oldest first. The target is not checked here."""
         head, found = self.head, -1
         if criteria.who:
             found &= _blocks_of_names(head.callers, [name for name in head.callers if criteria.who in name])
@@ -104,16 +106,16 @@ class SegmentIndex:
         return [at for at, block in blocks if found >> at & 1 and criteria.overlaps(block.since, block.until)]
 
     def bucket_of(self, target: str) -> int:
-        """The one that has its mark."""
+        """Return the number of the bucket for the target's fingerprint."""
         return target_fingerprint(target)[0] % len(self.head.buckets)
 
     def check_bucket(self, at: int, bucket: bytes) -> None:
-        """Raises Damaged."""
+        """Raise `SegmentDamaged` if the bucket does not match its digest."""
         if _bucket_digest(bucket) != self.head.buckets[at][1]:
             raise SegmentDamaged("the targets in its index are not those that the cluster knows")
 
     def lines_of(self, at: int, packed: bytes) -> bytes:
-        """Of a block. Raises Damaged."""
+        """Decompress and verify a block. Raises `SegmentDamaged`."""
         block, inflating = self.head.blocks[at], zlib.decompressobj(GZIP)
         try:
             lines = inflating.decompress(packed, block.size + 1)
@@ -125,7 +127,7 @@ class SegmentIndex:
 
 
 def front_size(begin: bytes) -> int:
-    """Where the head of an index ends, by its first bytes. Raises Damaged."""
+    """Return the offset at which an index's head ends, given its first bytes. Raises `SegmentDamaged`."""
     return _head_at(begin)[1]
 
 
@@ -140,17 +142,17 @@ def _head_at(front: bytes) -> tuple[int, int]:
 
 
 def with_offsets(index: bytes, offsets: Sequence[int]) -> bytes:
-    """The same file for the same records as another zlib has packed them."""
+    """Return the index with new offsets, for the same records compressed by another zlib version."""
     return index[: _FIXED.size] + struct.pack(f"<{len(offsets)}Q", *offsets) + index[_head_at(index)[0] :]
 
 
 def target_fingerprint(target: str) -> bytes:
-    """A byte that chooses the bucket, and what stands for the target there."""
+    """Return one byte that selects the bucket, followed by the bytes that identify the target in it."""
     return sha256(target.encode()).digest()[: 1 + _FINGERPRINT_BYTES]
 
 
 def blocks_in(bucket: bytes, target: str) -> set[int]:
-    """Those that may have this target."""
+    """Return the blocks that may contain the target."""
     fingerprint, found, at = target_fingerprint(target)[1:], set(), -1
     while (at := bucket.find(fingerprint, at + 1)) >= 0:
         if at % (_FINGERPRINT_BYTES + 1) == 0:
@@ -159,7 +161,7 @@ def blocks_in(bucket: bytes, target: str) -> set[int]:
 
 
 def add_names(known: dict[str, int], names: Iterable[str], block: int) -> None:
-    """These are in this block."""
+    """Record that the names occur in this block."""
     for name in sorted(names):
         key = name if name in known or len(known) < NAMES_MAX else _OTHERS
         known[key] = known.get(key, 0) | 1 << block
@@ -172,7 +174,7 @@ def encode_index(
     refused: int,
     buckets: Sequence[bytes],
 ) -> tuple[bytes, bytes]:
-    """(the file, its digest). `names`: callers, actions, tenants."""
+    """Return the index file and the digest of its head. `names` holds the callers, actions and tenants."""
     callers, actions, tenants = ({name: _bits(each[name]) for name in sorted(each)} for each in names)
     digests = [(len(bucket), _bucket_digest(bucket)) for bucket in buckets]
     head = msgspec.msgpack.encode(

@@ -1,4 +1,4 @@
-"""Merkle trees of RFC 9162, section 2.1: the root over some texts, and the path that shows one of them to be there."""
+"""Merkle trees as in RFC 9162, section 2.1: root hashes and inclusion proofs."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from node.coordinator.state.audit.audit_chain import HASH_BYTES
 
 
 def leaves_of(texts: Sequence[bytes]) -> list[bytes]:
-    """Their hashes as leaves."""
+    """Return the leaf hash of each text."""
     return [sha256(b"\0" + text).digest() for text in texts]
 
 
 def root_of(hashes: Sequence[bytes]) -> bytes:
-    """Of leaves, or of the roots of trees of one size that is a power of two; the last of these may be smaller."""
+    """Return the root hash of leaves or subtrees. All subtrees but the last must have the same power-of-two size."""
     while len(hashes) > 1:
         hashes = _parent_level(hashes)
     return hashes[0] if hashes else sha256().digest()
 
 
 def path_of(hashes: Sequence[bytes], index: int) -> list[bytes]:
-    """From one of them to their root. Of a tree of trees it is the inner path, then the outer."""
+    """Return the inclusion proof of `hashes[index]`. For nested trees, append the outer proof to the inner one."""
     path = []
     while len(hashes) > 1:
         if index ^ 1 < len(hashes):
@@ -31,7 +31,7 @@ def path_of(hashes: Sequence[bytes], index: int) -> list[bytes]:
 
 
 def verify_inclusion(root: bytes, leaf: bytes, index: int, size: int, path: Sequence[bytes]) -> bool:
-    """Is this leaf number `index`, from 0, of the tree of `size` leaves with this root?"""
+    """Return whether `path` proves that the leaf is at zero-based `index` in the tree with this root and size."""
     if not 0 <= index < size or any(len(each) != HASH_BYTES for each in (leaf, *path)):
         return False
     left = list(reversed(path))
@@ -46,7 +46,7 @@ def verify_inclusion(root: bytes, leaf: bytes, index: int, size: int, path: Sequ
 
 
 def _parent_level(hashes: Sequence[bytes]) -> list[bytes]:
-    """The next level. One without a neighbour goes up as it is."""
+    """Return the next level of the tree. A hash without a sibling is promoted unchanged."""
     pairs = zip(hashes[::2], hashes[1::2], strict=False)
     level = [sha256(b"\1" + left + right).digest() for left, right in pairs]
     return [*level, hashes[-1]] if len(hashes) % 2 else level

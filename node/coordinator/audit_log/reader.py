@@ -1,4 +1,4 @@
-"""Reading the audit log. Behind its start (store/audit.py) history.db has the records; before it, segments do."""
+"""Reads the audit log: recent records from history.db (see store/audit.py), and older ones from segments."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 __all__ = ["AuditLog", "AuditRecordRange", "AuditSearchPage"]
 
 _VERIFIED_MAX: Final = 20_000
-_SLICE: Final = 512  # records that are hashed between two turns of the loop: about 1 ms
+_SLICE: Final = 512  # Records hashed per event loop iteration, in about 1 ms.
 
 
 class AuditRecordRange(NamedTuple):
@@ -39,23 +39,27 @@ class AuditRecordRange(NamedTuple):
 
 
 class AuditLog:
-    """Of one replica. Each call does a bounded piece of work, and raises Unavailable while records that exist cannot be
-    reached."""
+    """One replica's access to the audit log.
+
+    Each call does a bounded amount of work, and raises Unavailable while existing records cannot be reached.
+    """
 
     def __init__(self, coordinator: Coordinator, data_dir: Path) -> None:
         self._coordinator = coordinator
         self.files = SegmentFiles(data_dir)
         self.finalized = FinalizedSegments(self.files)
-        self._verified: dict[int, bytes] = {}  # places that are known to lead to the head
+        self._verified: dict[int, bytes] = {}  # Positions that are known to chain to the head.
 
     @property
     def segments(self) -> AuditSegments:
-        """The table of this replica: to be read only, and anew after each wait."""
+        """This replica's segment table. Do not modify it, and read this property again after each `await`."""
         return SEGMENTS.of(self._coordinator.state)
 
     async def head(self, *, is_patient: bool = False) -> ChainPosition:
-        """Where the chain stands; records up to there can be read from here on. May cost a flush. `is_patient`: however
-        long that takes, as in an overload."""
+        """Return the head of the hash chain, once all records up to it are readable. This may need a flush.
+
+        With `is_patient`, keep waiting even if that is slow, for example under overload.
+        """
         coordinator = self._coordinator
         chain, index = coordinator.state.audit, coordinator.replica.applied_index
         head = ChainPosition(chain.number, chain.hash)
@@ -69,19 +73,21 @@ class AuditLog:
                 return head
 
     async def read(self, after: int, up_to: int) -> AuditRecordRange:
-        """Some records behind `after`, up to `up_to`: about 1 MB at most. Without any when no flush has brought them
-        yet. `start` is later than `after` where the records between are gone for good, and may be beyond `up_to`."""
+        """Return up to about 1 MB of the records from `after` + 1 to `up_to`, or none if they are not flushed yet.
+
+        If records were permanently deleted, the result's `start` is later than `after`, and may even exceed `up_to`.
+        """
         return (await self._read(after, up_to))[0]
 
     async def _read(self, after: int, up_to: int) -> tuple[AuditRecordRange, bool]:
-        """And whether it is of a segment, and so was checked."""
+        """Return the records like `read`, and whether they came from a segment and so are already verified."""
         while True:
             start = await self.start() if after < self.segments.newest.last else None
             if start is None or after >= start.number:
                 found = await self.read_rows(after, up_to)
                 if found.start.number <= after or after >= self.segments.newest.last:
                     return found, False
-                continue  # its rows have gone meanwhile
+                continue  # The rows were deleted in the meantime.
             segment = self.segments.find_by_record(after + 1)
             while segment is not None and segment.is_gone:
                 after, number = segment.last, segment.number + 1
@@ -99,24 +105,24 @@ class AuditLog:
                 after = max(after, start.number)
 
     async def start(self) -> ChainPosition:
-        """Behind it history.db has the records."""
+        """Return the position after which the records are in history.db."""
         return await self._coordinator.stores.read_history(lambda reader: reader.audit_start())
 
     def is_dropped_by_retention(self, segment: AuditSegment) -> bool:
-        """Is retention the reason why it cannot be read? The state learns of that a moment later."""
+        """Return whether retention explains why the segment cannot be read. The state records that slightly later."""
         return self.is_past_retention(segment) and not (
             self._coordinator.settings.audit_archive or segment.archive
         )
 
     def is_past_retention(self, segment: AuditSegment) -> bool:
-        """Are all its records older, or more, than this node keeps?"""
+        """Return whether all of the segment's records are beyond this node's retention, by age or by count."""
         coordinator = self._coordinator
         settings, now = coordinator.settings, coordinator.cluster_clock.now()
         is_too_many = 0 < settings.audit_keep_max <= coordinator.state.audit.number - segment.last
         return is_too_many or segment.until < (now - settings.audit_keep_s) * 1000
 
     async def read_rows(self, after: int, up_to: int) -> AuditRecordRange:
-        """As `read`, of history.db alone; a block at most."""
+        """Return at most one block of records like `read`, but only from history.db."""
         stores = self._coordinator.stores
         gap = stores.audit_gap
         start, lines, end = await stores.read_history(
@@ -145,23 +151,25 @@ class AuditLog:
         return await self.finalized.use(segment, read)
 
     async def newest(self, criteria: AuditRecordFilter, *, below: int, limit: int) -> AuditSearchPage:
-        """Records below a number, newest first."""
+        """Search the records with a number less than `below`, newest first."""
         return await AuditSearch(self._coordinator, criteria, limit, is_rising=False).within(0, below - 1)
 
     async def oldest(self, criteria: AuditRecordFilter, *, after: int, up_to: int) -> AuditSearchPage:
-        """Records behind a number, oldest first; some thousands at most."""
+        """Search the records after a number, oldest first, and return a few thousand at most."""
         return await AuditSearch(self._coordinator, criteria, BLOCK_RECORDS, is_rising=True).within(
             after, up_to
         )
 
     async def between(self, since_ms: float, until_ms: float) -> tuple[int, int]:
-        """(the last record before `since_ms`, the last one before `until_ms`; 0: no end). A time in records that are
-        gone counts as behind them."""
+        """Return the numbers of the last records before `since_ms` and before `until_ms`, where 0 means no end.
+
+        A time within deleted records counts as after them.
+        """
         after = await self.last_before(since_ms)
         return after, max(after, await self.last_before(until_ms or float("inf")))
 
     async def last_before(self, ms: float) -> int:
-        """The number of that record."""
+        """Return the number of the last record before this time."""
         start, found = await self._coordinator.stores.read_history(lambda reader: reader.audit_before(ms))
         segment = self.segments.find_by_time(ms) if found == start else None
         if segment is None or segment.first > start:
@@ -184,7 +192,7 @@ class AuditLog:
             return segment.last
 
     async def deleted_ranges(self) -> list[tuple[int, int]]:
-        """(first, last) of the records that nobody has any more, oldest first."""
+        """Return the (first, last) ranges of records that no longer exist anywhere, oldest first."""
         start = await self.start()
         segments = self.segments
         known = segments[segments.numbers[0]].first if segments else 1
@@ -200,11 +208,13 @@ class AuditLog:
                 found.append((found.pop()[0] if found and found[-1][1] + 1 == first else first, last))
         return found
 
-    # ---- before anything is signed ----------------------------------------------------------------------------
+    # ---- Verification before signing -----------------------------------------------------------------------
 
     async def verify_chain_from(self, place: ChainPosition, head: ChainPosition | None = None) -> None:
-        """Does the chain lead from here to what the replicated state knows of it? Raises Conflict if not. `head`:
-        one that `head()` has given, no earlier than `place`."""
+        """Raise Conflict unless the chain leads from `place` to a hash in the replicated state.
+
+        `head` must be a result of `head()` that is not earlier than `place`.
+        """
         head = head or await self.head()
         passed: list[ChainPosition] = []
         while self._verified.get(place.number) != place.hash:
@@ -234,7 +244,9 @@ class AuditLog:
         self._verified.update((each.number, each.hash) for each in passed)
 
     async def check(self, found: AuditRecordRange) -> None:
-        """Do its records lead from its start to its end? Raises Conflict, with the first that does not."""
+        """Verify that the records chain from the range's start to its end. Raises Conflict with the first
+        bad record.
+        """
         if await _chained(found.start.hash, found.texts) == found.end.hash:
             return
         stored = await self._coordinator.stores.read_history(

@@ -1,4 +1,4 @@
-"""Which records of the audit log somebody looks for."""
+"""The filter of an audit log search."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ _NEEDLES_MAX: Final = 200
 
 
 class AuditRecordFilter(Struct, frozen=True, kw_only=True):
-    """What is left out means any."""
+    """Criteria for audit records. An unset field matches every record."""
 
     tenant: str | None = None
     who: str = ""
-    """A part of the subject."""
+    """A substring of the record's subject."""
     actions: frozenset[str] = frozenset()
     target: str = ""
     refused: bool = False
     since_ms: float = 0.0
     until_ms: float = 0.0
-    """Only what is earlier; 0: no end."""
+    """The exclusive end time, or 0 for none."""
 
     def matches(self, record: AuditRecord) -> bool:
-        """Is this one of them?"""
+        """Return whether the record meets all criteria."""
         return (
             self.tenant in (None, record.tenant)
             and self.who in record.who
@@ -37,7 +37,7 @@ class AuditRecordFilter(Struct, frozen=True, kw_only=True):
         )
 
     def needles(self) -> list[list[bytes]]:
-        """The text of each of them has one of each list."""
+        """Return substrings for a fast prefilter. A matching record's text contains at least one from each list."""
         found = [
             [b'"target":' + encode(self.target)] if self.target else [],
             [encode(self.who)[1:-1]] if self.who else [],
@@ -47,5 +47,5 @@ class AuditRecordFilter(Struct, frozen=True, kw_only=True):
         return [any_of for any_of in found if 0 < len(any_of) <= _NEEDLES_MAX]
 
     def overlaps(self, since_ms: int, until_ms: int) -> bool:
-        """May one be among records of these times?"""
+        """Return whether this time range overlaps the filter's."""
         return until_ms >= self.since_ms and not (self.until_ms and since_ms >= self.until_ms)

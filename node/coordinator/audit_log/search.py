@@ -1,4 +1,4 @@
-"""One page of a search through the audit log: rows of history.db by what their text has, segments by their index."""
+"""Searches the audit log one page at a time: history.db by substring, and segments by their index."""
 
 from __future__ import annotations
 
@@ -17,21 +17,24 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 PAGE_S: Final = 1.5
-"""Then a page ends with what it has."""
-_ROWS: Final = 25_000  # looked at by one query: some 15 ms of history's reader
-_SLICE: Final = 512  # decoded in one turn of the loop
-_PREFETCH_MAX: Final = 16  # indexes that are fetched at once from elsewhere
+"""The time after which a page is returned with the matches found so far."""
+_ROWS: Final = 25_000  # Rows scanned per query, in about 15 ms.
+_SLICE: Final = 512  # Records decoded per event loop iteration.
+_PREFETCH_MAX: Final = 16  # Remote indexes fetched at once.
 
 
 class AuditSearchPage(NamedTuple):
-    """Canonical texts. `next`: the number to go on from, also after few texts or none; None: that was all."""
+    """The canonical texts of matching records. `next` is the number to continue from, or None at the end.
+
+    A page may be short or empty even if the search is not finished.
+    """
 
     texts: list[bytes]
     next: int | None
 
 
 class AuditSearch:
-    """What is left to look at is behind `_after`, up to `_up_to`."""
+    """The search for one page. The records from `_after` + 1 to `_up_to` remain to be scanned."""
 
     def __init__(
         self, coordinator: Coordinator, criteria: AuditRecordFilter, limit: int, *, is_rising: bool
@@ -45,10 +48,10 @@ class AuditSearch:
         self._texts: list[bytes] = []
         self._after = self._up_to = 0
         self._end_at = coordinator.clock.monotonic() + PAGE_S
-        self._candidate_blocks: dict[int, list[int]] = {}  # by segment: the blocks that may have something
+        self._candidate_blocks: dict[int, list[int]] = {}  # By segment number.
 
     async def within(self, after: int, up_to: int) -> AuditSearchPage:
-        """Raises Unavailable only when it has found nothing before."""
+        """Search a range of records. Raises Unavailable only if no match was found before the error."""
         start, end = await self._coordinator.stores.read_history(lambda reader: reader.audit_bounds())
         gap = self._coordinator.stores.audit_gap
         criteria, self._after, self._up_to = (
@@ -73,7 +76,7 @@ class AuditSearch:
         return AuditSearchPage(self._texts, self._after if self._is_rising else self._up_to + 1)
 
     async def _bound_for_time(self, ms: float, start: int, *, is_end: bool) -> int:
-        """The last record before a time, or the end or beginning of its segment."""
+        """Return the last record before a time, or as an approximation the end or start of its segment."""
         segment = self._log.segments.find_by_time(ms)
         if segment is not None and segment.last <= start:
             return segment.last if is_end else segment.first - 1
@@ -86,7 +89,7 @@ class AuditSearch:
         return len(self._texts) >= self._limit or self._coordinator.clock.monotonic() >= self._end_at
 
     def _advance_past(self, first: int, last: int) -> None:
-        """These records were looked at, and all on the way to them."""
+        """Record that everything up to and including this range was scanned, in the direction of the search."""
         if self._is_rising:
             self._after = max(self._after, last)
         else:
@@ -107,7 +110,7 @@ class AuditSearch:
             await self._search_segments(segment, start)
 
     async def _search_rows(self, number: int) -> int:
-        """Look at some from this one on, if history.db has it. Returns its start."""
+        """Scan some rows from record `number`, if history.db has it. Returns the number after which its rows start."""
         stores, is_rising, count = self._coordinator.stores, self._is_rising, self._limit - len(self._texts)
         first, last = (number, number + _ROWS - 1) if is_rising else (number - _ROWS + 1, number)
         first, last, gap = max(first, self._after + 1), min(last, self._up_to), stores.audit_gap
@@ -179,7 +182,7 @@ class AuditSearch:
         return await self._log.finalized.use(segment, lambda copy: copy.texts(block))
 
     async def _prefetch_indexes(self, segment: AuditSegment) -> None:
-        """A search that has passed segments that are far away asks for more of them at once."""
+        """Fetch the segment's candidate blocks. For remote segments, prefetch more indexes as the search goes on."""
 
         async def note(each: AuditSegment) -> None:
             self._candidate_blocks[each.number] = await self._log.finalized.use(each, blocks)
@@ -195,7 +198,7 @@ class AuditSearch:
             raise outcome
 
     async def _collect_matches(self, texts: Sequence[bytes]) -> None:
-        """Those that match, up to the limit."""
+        """Add the matching records to the page, up to its limit."""
         for at in range(0, len(texts), _SLICE):
             for text in texts[at : at + _SLICE]:
                 record = decode_audit_row(text)

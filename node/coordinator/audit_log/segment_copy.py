@@ -1,4 +1,4 @@
-"""One copy of a segment, wherever it is: read in pieces, and each of them checked."""
+"""Reads one local or remote copy of an audit segment in ranges, and verifies each range."""
 
 from __future__ import annotations
 
@@ -20,28 +20,31 @@ from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.errors import Unavailable
 
-_COPIED_BYTES: Final = 4 << 20  # at once
+_COPIED_BYTES: Final = 4 << 20  # The size of one read when copying.
 
 
 class SegmentSource(Protocol):
-    """Who may have files of segments."""
+    """A location that may have segment files."""
 
     @property
     def where(self) -> str:
-        """For people."""
+        """The display name of the location."""
 
     async def piece(self, segment: AuditSegment, end: str, start: int, size: int) -> bytes | None:
-        """Of its file with this end; less at the file's end. None: there is no such file. Raises ThaiyyalError or
-        OSError when that is not known."""
+        """Read a range of the segment's file with the suffix `end`. Returns None if there is no such file.
+
+        The result is shorter at the end of the file. Raises ThaiyyalError or OSError if it is unknown whether the file
+        exists.
+        """
 
 
 def read_timeout_s(size: int) -> float:
-    """How long a source gets for a piece: a search has to say who was silent before its asker gives up."""
+    """Return the timeout for one read. It lets a search name an unresponsive source before its client gives up."""
     return 3.0 + size / 100_000
 
 
 class SegmentCopy:
-    """Its methods raise Damaged, and what its source does."""
+    """A segment at one source. Its methods raise `SegmentDamaged`, and any error of the source."""
 
     def __init__(self, source: SegmentSource, segment: AuditSegment, index: SegmentIndex) -> None:
         self.source = source
@@ -50,7 +53,7 @@ class SegmentCopy:
 
     @classmethod
     async def at(cls, source: SegmentSource, segment: AuditSegment) -> Self | None:
-        """None: there is none."""
+        """Open the source's copy of the segment, or return None if it has none."""
         front = await source.piece(segment, INDEX, 0, FRONT_BYTES)
         if front is None:
             return None
@@ -59,15 +62,15 @@ class SegmentCopy:
         return cls(source, segment, SegmentIndex(front, segment.digest))
 
     def block_of(self, record: int) -> int:
-        """The one that has it."""
+        """Return the block that contains the record with this number."""
         return (record - self.segment.first) // BLOCK_RECORDS
 
     def first_of(self, block: int) -> int:
-        """The number of its first record."""
+        """Return the number of the block's first record."""
         return self.segment.first + block * BLOCK_RECORDS
 
     async def blocks_with(self, criteria: AuditRecordFilter) -> list[int]:
-        """Those that may have such records, oldest first."""
+        """Return the blocks that may contain matching records, oldest first."""
         blocks = self.index.blocks_with(criteria)
         if not (blocks and criteria.target):
             return blocks
@@ -77,13 +80,13 @@ class SegmentCopy:
         return sorted(blocks_in(bucket, criteria.target).intersection(blocks))
 
     async def texts(self, block: int) -> list[bytes]:
-        """Of its records."""
+        """Return the canonical texts of the block's records."""
         packed = await self._piece(RECORDS, self.index.offsets[block], self.index.offsets[block + 1])
         lines = await asyncio.to_thread(self.index.lines_of, block, packed)
         return lines.split(b"\n")[:-1]
 
     async def check(self, into: SegmentDrafts | None = None, *, bytes_per_s: float = float("inf")) -> None:
-        """Read all of it; and write it there."""
+        """Read and verify the whole segment, and copy it to `into` if that is given."""
         index, offsets = self.index, self.index.offsets
         block = 0
         while block < len(index.head.blocks):

@@ -1,5 +1,8 @@
-"""Records become the files of a segment. That takes 10 µs of Python for each, so all but small segments are made by a
-process of low priority, which lives as long as that takes: the loop only hands the blocks over."""
+"""Writes audit records to the files of a new segment.
+
+Each record costs 10 µs of Python, so all but small segments are built by a short-lived, low-priority process. The event
+loop only passes the blocks to it.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +27,10 @@ from node.worker.settings import helper_process_environment
 log = logging.getLogger(__name__)
 
 IN_THREAD_RECORDS_MAX: Final = 2 * BLOCK_RECORDS
-"""Records that a thread packs: the start of a process would take as long."""
+"""Segments up to this size are built in a thread, because starting a process would take just as long."""
 START_S_MAX: Final = 30.0
 RESPONSE_S_MAX: Final = 120.0
-"""For a block, which is 40 ms of work."""
+"""The timeout for one block, which normally takes 40 ms."""
 
 _Handler = Callable[[SegmenterRequest], SegmenterResponse]
 
@@ -36,8 +39,10 @@ _Handler = Callable[[SegmenterRequest], SegmenterResponse]
 async def write_segment(
     files: SegmentFiles, before: AuditSegment, count: int, blocks: AsyncIterator[list[bytes]]
 ) -> AsyncIterator[AuditSegment]:
-    """The segment behind `before`, of `count` records that come a block at a time. Its files are kept if the `with`
-    ends well. Raises Damaged, Unavailable, OSError."""
+    """Build the segment after `before` from `count` records, which arrive one block at a time.
+
+    Its files are stored only if the `with` block succeeds. Raises `SegmentDamaged`, Unavailable or OSError.
+    """
     with files.drafts() as drafts:
         async with _segmenter(count) as handler:
             async for texts in blocks:
@@ -68,7 +73,11 @@ async def _run_with_timeout(work: Callable[[], SegmenterResponse], seconds: floa
 
 @contextlib.asynccontextmanager
 async def _segmenter(count: int) -> AsyncIterator[_Handler]:
-    """Where no process starts, a thread does it all the same: rows that are never sealed would be cut off at last."""
+    """Yield the function that builds a segment of `count` records.
+
+    If no process can be started, a thread does the work, because rows that are never finalized would eventually be
+    deleted.
+    """
     async with contextlib.AsyncExitStack() as ending:
         handler: _Handler = Segmenter().handle
         try:
@@ -86,10 +95,10 @@ async def _segmenter(count: int) -> AsyncIterator[_Handler]:
 
 
 class _Process:
-    """One of `segmenting.py`."""
+    """A child process that runs segmenter.py."""
 
     def __init__(self) -> None:
-        """Raises OSError."""
+        """Start the process. Raises OSError."""
         ours, theirs = os.pipe()
         self._responses = open(ours, "rb")  # noqa: SIM115 - until `end`
         try:
@@ -99,7 +108,8 @@ class _Process:
                 stdout=subprocess.DEVNULL,
                 pass_fds=[theirs],
                 env=helper_process_environment(),
-                process_group=0,  # no Ctrl-C; in a session of its own Linux would not let it give way to us
+                # Shields it from Ctrl-C. In a separate session, Linux would not make it yield to this process.
+                process_group=0,
             )
         except OSError:
             self._responses.close()
@@ -108,7 +118,7 @@ class _Process:
             os.close(theirs)
 
     def call(self, request: SegmenterRequest | None = None) -> SegmenterResponse:
-        """Blocks. Raises Unavailable."""
+        """Send the request, if any, and block until the next response. Raises Unavailable."""
         assert self._process.stdin is not None
         try:
             if request is not None:
@@ -119,7 +129,7 @@ class _Process:
             raise Unavailable(f"the process that packs the records has ended with status {status}") from None
 
     async def end(self) -> None:
-        """Also in the middle of an answer."""
+        """Kill and reap the process, even during a request."""
         self._process.kill()
         await asyncio.shield(asyncio.to_thread(self._reap))
 

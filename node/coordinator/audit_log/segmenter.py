@@ -1,7 +1,8 @@
-"""What a segment is made of its records: chain, Merkle tree, index, and compressed blocks. `Segmenter` is pure.
+"""Computes a segment's hash chain, Merkle tree, index and compressed blocks. `Segmenter` does no I/O.
 
-As a program, which `packing.py` starts, it says by an empty `Answer` that it is ready, and then answers each `Asked` on
-its standard input. Its argument is the descriptor for answers: what a `sitecustomize` prints is none.
+segment_writer.py also runs this module as a program. It sends an empty response when it is ready, and then handles each
+request on its standard input. Responses go to the file descriptor in its argument, because a `sitecustomize` may print
+to standard output.
 """
 
 from __future__ import annotations
@@ -28,14 +29,16 @@ from thaiyyal.host.limits import keep_memory_private
 
 T = TypeVar("T")
 
-_COMPRESSION_LEVEL: Final = 3  # of zlib: a tenth bigger than 6, in half the time
+_COMPRESSION_LEVEL: Final = 3  # 10% larger than zlib level 6, in half the time.
 _NICE: Final = 5
-"""On a busy core it still gets a third of what the node does: ten times what the records of its starts need."""
+"""The process's niceness. On a busy core it gets a third of the node's CPU time, ten times what it needs to
+keep up.
+"""
 _HEAD_BYTES: Final = 4
 
 
 class SegmenterRequest(Struct, array_like=True):
-    """Of the segment behind `before`, with `count` records: the lines of its next block, or without any its end."""
+    """The next block of the segment after `before`, which has `count` records. Empty `lines` finish the segment."""
 
     before: AuditSegment
     count: int
@@ -43,7 +46,7 @@ class SegmenterRequest(Struct, array_like=True):
 
 
 class SegmenterResponse(Struct, array_like=True):
-    """`data`: the block as it is written; at the end, with `segment`, the index."""
+    """A compressed block in `data`. The final response has the index in `data` instead, and sets `segment`."""
 
     data: bytes = b""
     segment: AuditSegment | None = None
@@ -51,7 +54,7 @@ class SegmenterResponse(Struct, array_like=True):
 
 
 class _IndexedFields(Struct, gc=False):
-    """What the index wants of a record."""
+    """The fields of an audit record that the index needs."""
 
     number: int
     at: int
@@ -66,7 +69,7 @@ _decode_indexed_fields: Final = msgspec.json.Decoder(_IndexedFields).decode
 
 
 class Segmenter:
-    """Of one segment: what is known of its records so far."""
+    """Builds one segment, block by block."""
 
     def __init__(self) -> None:
         self._blocks: list[SegmentBlock] = []
@@ -77,7 +80,7 @@ class Segmenter:
         self._last, self._hash = 0, b""
 
     def handle(self, request: SegmenterRequest) -> SegmenterResponse:
-        """After one with `damage` there are no more."""
+        """Process one request. Do not call this again after a response with `damage`."""
         if not self._blocks:
             self._last, self._hash = request.before.last, request.before.hash
             self._buckets = [bytearray() for _ in range(min(256, 1 + request.count // BLOCK_RECORDS))]
@@ -135,7 +138,7 @@ def _read(texts: Sequence[bytes], first: int) -> list[_IndexedFields]:
 
 
 def send(pipe: IO[bytes], message: SegmenterRequest | SegmenterResponse) -> None:
-    """Blocks. Raises OSError."""
+    """Write a length-prefixed message. This blocks. Raises OSError."""
     data = msgspec.msgpack.encode(message)
     pipe.write(len(data).to_bytes(_HEAD_BYTES, "big"))
     pipe.write(data)
@@ -143,7 +146,7 @@ def send(pipe: IO[bytes], message: SegmenterRequest | SegmenterResponse) -> None
 
 
 def receive(pipe: IO[bytes], kind: type[T]) -> T:
-    """Blocks. Raises BrokenPipeError when the other side has ended."""
+    """Block until a message arrives. Raises BrokenPipeError if the other side has exited."""
     head = pipe.read(_HEAD_BYTES)
     data = pipe.read(size := int.from_bytes(head, "big"))
     if len(head) < _HEAD_BYTES or len(data) < size:
@@ -152,7 +155,7 @@ def receive(pipe: IO[bytes], kind: type[T]) -> T:
 
 
 def main() -> None:
-    """Ends with its pipes, and so with its node."""
+    """Handle requests until the pipes close, so that the process exits with its node."""
     for setup in (keep_memory_private, partial(os.nice, _NICE)):
         with contextlib.suppress(OSError):
             setup()

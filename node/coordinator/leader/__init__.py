@@ -1,5 +1,13 @@
-"""What only a leader does: take requests, propose, schedule, hand out, watch, take over.
+"""The leader's work: accepting requests, proposing commands, scheduling tasks and managing workers.
 
-`leader.py` is its life; `scheduler.py` decides which worker gets what. Nothing here is replicated: a new leader begins
-with what the state says.
+Start with leader.py. proposer.py writes commands to the log, and timer_service.py fires timers. Nothing here is
+replicated: a new leader rebuilds it from the state.
+
+- admission/: starts and overload protection
+- scheduling/: which attempt runs next, and on which worker
+- workers/: worker sessions, leases, reports and takeover
+- operations/: signals, approvals, retries and forks
+- reads/: views, explanations and ETAs
+- versions/: the workflow registry and releases
+- security/: authorization and classified data
 """

@@ -1,4 +1,4 @@
-"""A walk over many rows that leaves the event loop to others."""
+"""Iterates over many rows without blocking the event loop."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-_CHUNK_SIZE: Final = 1000  # rows looked at between two turns of the loop
+_CHUNK_SIZE: Final = 1000  # Rows per event loop iteration.
 
 
 async def scan_in_chunks(items: Iterable[T]) -> AsyncIterator[T]:
-    """A copy of these, with pauses."""
+    """Yield the items from a snapshot, and let the event loop run between chunks."""
     for count, item in enumerate(list(items), 1):
         if count % _CHUNK_SIZE == 0:
             await asyncio.sleep(0)

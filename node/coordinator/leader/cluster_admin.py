@@ -1,5 +1,4 @@
-"""Who and what belongs to the cluster, on the side of the leader: join tokens, members, feature level, named HTTP
-clients, and what tenants keep sealed."""
+"""Administers the cluster: join tokens, members, the feature level, named HTTP clients, and encrypted vault rows."""
 
 from __future__ import annotations
 
@@ -25,13 +24,13 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
     from node.coordinator.state.resources.vault import RowKind
 
-TOKEN_SECRET_BYTES: Final = 20  # 160 bits: not to be guessed, and short enough to be typed
+TOKEN_SECRET_BYTES: Final = 20  # 160 bits: unguessable, but short enough to type.
 
 
 async def create_token(
     coordinator: Coordinator, role: TokenRole, ttl_s: float, uses: int, note: str = ""
 ) -> tuple[bytes, StoredJoinToken]:
-    """A new join token: (its secret, which is kept nowhere; what is known of it)."""
+    """Create a join token, and return its secret and its record. The secret is not stored anywhere."""
     if not 0 < ttl_s <= coordinator.settings.token_ttl_s_max:
         text = f"a token may be valid for up to {coordinator.settings.token_ttl_s_max:g} s, not {ttl_s:g} s"
         raise RequestInvalid(text)
@@ -46,23 +45,25 @@ async def create_token(
 
 
 async def list_tokens(coordinator: Coordinator) -> list[StoredJoinToken]:
-    """Newest last; those that have expired or are used up are listed until room is needed."""
+    """Return the join tokens, oldest first. Expired and used-up tokens remain until their space is needed."""
     await coordinator.read_barrier()
     tokens = coordinator.replica.state.membership.tokens.values()
     return sorted(tokens, key=lambda token: (token.created_at, token.hash))
 
 
 async def revoke_token(coordinator: Coordinator, hash: bytes) -> None:
-    """Nobody joins with it any more. Raises NotFound."""
+    """Revoke a join token. Raises NotFound."""
     await coordinator.propose(c.RevokeToken(hash))
 
 
 async def admit(coordinator: Coordinator, token_hash: bytes, member: ClusterMember) -> ClusterMember:
-    """Make a node a member by a use of a token; `member.key` is the fingerprint of its public key. The same
-    node with the same key and token may ask again.
+    """Add a node to the cluster, consuming one use of a join token.
 
-    Raises RequestInvalid with the `detail_code` token_unknown, token_expired, token_used, token_role,
-    member_exists, member_removed, member_site or level_too_low; Overloaded.
+    `member.key` is the fingerprint of the node's public key. The same node may repeat the request with the same key and
+    token.
+
+    Raises Overloaded, or RequestInvalid with the `detail_code` token_unknown, token_expired, token_used, token_role,
+    member_exists, member_removed, member_site or level_too_low.
     """
     admitted: ClusterMember = await coordinator.propose(
         c.AdmitMember(token_hash, member),
@@ -85,7 +86,7 @@ async def member_up(
     labels: dict[str, str] | None = None,
     level: int = 1,
 ) -> ClusterMember:
-    """A member has reported; with no members at all it is the founder.
+    """Record that a member is up. In a cluster without members, it becomes the founder.
 
     Raises RequestInvalid with the `detail_code` member_unknown, member_removed, member_role, member_site or
     level_too_low.
@@ -98,7 +99,7 @@ async def member_up(
 
 
 async def member_down(coordinator: Coordinator, id: str) -> ClusterMember:
-    """A member is lost, or has ended. Raises NotFound."""
+    """Record that a member was lost or has stopped. Raises NotFound."""
     member: ClusterMember = await coordinator.propose(c.MemberDown(id))
     return member
 
@@ -106,10 +107,10 @@ async def member_down(coordinator: Coordinator, id: str) -> ClusterMember:
 async def drain_member(
     coordinator: Coordinator, id: str, on: bool = True, *, within_s: float | None = None
 ) -> ClusterMember:
-    """A member gets no new work, or does again. Raises NotFound.
+    """Start or stop draining a member, which gets no new work while it drains. Raises NotFound.
 
-    `within_s`: it will be gone then. Below the feature level for that it drains all the same, without a `gone_by`: the
-    node goes whether or not this is refused.
+    `within_s` is the time until the node leaves. If the cluster feature level does not support that, the member drains
+    without a `gone_by`, because a rejection would not keep the node from leaving.
     """
     command: c.Command = c.DrainMember(id, on)
     if on and within_s is not None and cluster_level(coordinator) >= COST_LEVEL:
@@ -121,7 +122,7 @@ async def drain_member(
 async def pause_member(
     coordinator: Coordinator, id: str, on: bool = True, *, by: str = "", reason: str = ""
 ) -> ClusterMember:
-    """A member gets no new work and stays, or does again. Raises NotFound."""
+    """Pause or resume a member. A paused member stays in the cluster but gets no new work. Raises NotFound."""
     by, claimed_by = coordinator.caller_names(by)
     command = c.PauseMember(id, on, by, reason, claimed_by)
     member: ClusterMember = await coordinator.propose(command, size=len(by) + len(claimed_by) + len(reason))
@@ -129,47 +130,54 @@ async def pause_member(
 
 
 async def remove_member(coordinator: Coordinator, id: str, *, revoked: bool = False) -> None:
-    """Forget a member for ever; its id never joins again. `revoked`: replace what it knows. Raises NotFound."""
+    """Remove a member permanently, so that its id can never rejoin. Raises NotFound.
+
+    With `revoked`, the secrets that it knows are to be rotated.
+    """
     await coordinator.propose(c.RemoveMember(id, revoked))
 
 
 def members(coordinator: Coordinator) -> list[ClusterMember]:
-    """In the order of joining, as this replica knows them."""
+    """Return the members that this replica knows, in joining order."""
     members = coordinator.replica.state.membership.members.values()
     return sorted(members, key=lambda member: (member.joined_at, member.id))
 
 
 def removed_members(coordinator: Coordinator) -> list[str]:
-    """Ids that were removed: nobody should talk to them."""
+    """Return the ids of removed members, with which no node should communicate."""
     return sorted(coordinator.replica.state.membership.removed)
 
 
 def trust(coordinator: Coordinator) -> Trust:
-    """What makes a node one of this cluster, as this replica knows it."""
+    """Return this replica's copy of the trust data that authenticates the cluster's nodes."""
     return coordinator.replica.state.membership.trust
 
 
 async def set_trust(coordinator: Coordinator, trust: Trust) -> None:
-    """Take a step of a replacement; `trust.revision` is one more than it was when it was thought out. Raises Conflict
-    when something has changed meanwhile."""
+    """Commit one step of a trust rotation. Raises Conflict if the trust data has changed since it was read.
+
+    `trust.revision` must be one higher than the revision that was read.
+    """
     size = sum(len(each) for each in trust.authority.accepted())
     await coordinator.propose(c.SetTrust(trust), size=size)
 
 
 def removed_since(coordinator: Coordinator, at: float, count_max: int) -> list[str]:
-    """Ids that were removed after `at` (cluster time), the newest first."""
+    """Return the ids that were removed after cluster time `at`, newest first."""
     removed = coordinator.replica.state.membership.removed
     recent = sorted(((when, id) for id, when in removed.items() if when > at), reverse=True)
     return [id for _, id in recent[:count_max]]
 
 
 def cluster_level(coordinator: Coordinator) -> int:
-    """The feature level: ask it before proposing what an earlier version does not know (levels.py)."""
+    """Return the cluster feature level. Check it before proposing anything that older releases lack (see
+    levels.py).
+    """
     return coordinator.replica.state.level
 
 
 async def raise_level(coordinator: Coordinator) -> bool:
-    """Raise the level to what all members speak, if that is higher. Has it been raised?"""
+    """Raise the feature level to the highest that all members support, and return whether it changed."""
     state = coordinator.replica.state
     if state.level >= coordinator.settings.feature_level:
         return False
@@ -190,19 +198,19 @@ async def raise_level(coordinator: Coordinator) -> bool:
 async def set_named_client(
     coordinator: Coordinator, name: str, spec: bytes, *, only_new: bool = False
 ) -> None:
-    """Keep a spec under a name. Raises Conflict with `only_new` when there is one, Overloaded."""
+    """Store an HTTP client spec under a name. Raises Overloaded, or Conflict if `only_new` is set and it exists."""
     await coordinator.propose(
         c.SetNamedClient(key_of(own_tenant(), name), spec, only_new), size=len(spec) + len(name)
     )
 
 
 async def delete_named_client(coordinator: Coordinator, name: str) -> None:
-    """Raises NotFound."""
+    """Delete a named HTTP client. Raises NotFound."""
     await coordinator.propose(c.DeleteNamedClient(key_of(own_tenant(), name)))
 
 
 def named_clients(coordinator: Coordinator) -> dict[str, bytes]:
-    """Name -> spec, as this replica knows them."""
+    """Return the tenant's HTTP client specs by name, from this replica's state."""
     stored = ((*name_of(key), spec) for key, spec in coordinator.replica.state.membership.clients.items())
     return {name: spec for tenant, name, spec in sorted(stored) if tenant == own_tenant()}
 
@@ -210,7 +218,7 @@ def named_clients(coordinator: Coordinator) -> dict[str, bytes]:
 async def put_encrypted(
     coordinator: Coordinator, tenant: str, kind: RowKind, name: str, value: bytes, *, instead_of: bytes | None
 ) -> None:
-    """Keep a data key or a secret, see Vault.put. Raises Conflict, Overloaded."""
+    """Store an encrypted data key or secret (see `Vault.put`). Raises Conflict or Overloaded."""
     if kind == "classes":
         coordinator.check_level(8)
     command = c.PutVaultRow(tenant, kind, name, value, instead_of)
@@ -218,5 +226,5 @@ async def put_encrypted(
 
 
 async def delete_secret(coordinator: Coordinator, tenant: str, name: str) -> None:
-    """Raises NotFound."""
+    """Delete a tenant's secret. Raises NotFound."""
     await coordinator.propose(c.DeleteSecret(tenant, name))

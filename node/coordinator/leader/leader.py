@@ -1,12 +1,20 @@
-"""The leader's shell: takes office, takes over what runs, and performs what an apply asks for.
+"""The leader's runtime: takes over running work after an election, and performs the effects of each applied batch.
 
-    requests, reports, due timers ──► inbox ──► one batch ──► log ──► apply ──► effects ──► answers, tasks, timers
+    requests, reports, due timers ──► inbox ──► one batch ──► log ──► apply ──► effects ──► responses, tasks, timers
 
-One proposal carries everything of a moment; while it is being synced the next one fills. There is no asyncio task per
-execution, task or request: waiting clients are `Waiter`s, answered in the apply of their batch. All on one loop.
+One proposal carries all pending commands, and the next one fills while it is being synced. There is no asyncio task per
+execution, task or request. A waiting client is a `Waiter`, which gets its response when its batch is applied.
+Everything runs on one event loop.
 
-Its parts: `proposals.py` (inbox and log), `dispatch.py` (to workers), `reports.py` (back from them), `hedges.py` (slow
-ones), `alarms.py`, `guard.py` (breakers), `admission.py`, `expected.py` (when things will end), `placing.py` (regions).
+The main components are:
+
+- proposer.py: the inbox and the log
+- timer_service.py: timers
+- admission/controller.py: overload protection
+- scheduling/dispatcher.py and workers/reports.py: tasks to workers, and results from them
+- scheduling/hedging.py, scheduling/breaker_controller.py: slow attempts and failing destinations
+- scheduling/region_placement.py: regions
+- reads/eta.py: predicted end times
 """
 
 from __future__ import annotations
@@ -52,14 +60,17 @@ from node.worker.messages import AttemptLoss
 log = logging.getLogger(__name__)
 
 ROW_TIMERS_DELAY_S, ROW_TIMERS_PAUSE_S = 0.5, 0.005
-"""The alarms of tables are set in parts that take some 1 ms each. A new leader does first what is urgent: dates are not
-known to it for a second (Alarms.wall)."""
+"""The delay before a new leader loads row timers, and the pause between batches of about 1 ms each.
+
+Urgent work comes first. The leader does not know the wall time during its first second anyway (see
+`TimerService.wall`).
+"""
 SUSPEND_THRESHOLD_S: Final = 0.5
-"""The event loop's time lags behind the world's by less, unless the machine has slept."""
+"""If the event loop's clock falls behind real time by this much, the machine was suspended."""
 
 
 class Leader:
-    """Owner of the inbox, the scheduler and the timers of one replica, active while it leads."""
+    """Owns the inbox, the scheduler and the timers of one replica. It is active only while the replica leads."""
 
     def __init__(
         self,
@@ -105,25 +116,27 @@ class Leader:
             clock, cluster_clock, self.proposer.submit, per_tick_max=settings.timers_per_tick_max
         )
         self._aside: set[AttemptKey] = set()
-        self._handles: set[asyncio.TimerHandle] = set()  # retries and requeues to come
+        self._handles: set[asyncio.TimerHandle] = set()  # Scheduled retries and requeues.
         self._deadlines: dict[object, tuple[float, Callable[[], None], asyncio.TimerHandle]] = {}
-        """Of cluster time, by name: when, what, and the timer for it."""
+        """Deadlines in cluster time, by name: (due, callback, timer)."""
         self._clock_offset = clock.monotonic() - self._loop.time()
-        self._idle_since: dict[bytes, float] = {}  # definitions without references -> since when
+        self._idle_since: dict[bytes, float] = {}  # When each definition became unreferenced.
         self._dropping: set[bytes] = set()
-        self._definitions_seen = 0  # how many stayed at the last look
+        self._definitions_seen = 0  # The number left after the last cleanup.
         self._takeover: TakeOver | None = None
         self.begin_takeover: Callable[[], TakeOver | None] = _no_takeover
-        """Whom a new leader asks what runs. None: nobody; what may be running is decided at once."""
+        """Starts collecting the workers' running attempts. If it returns None, a new leader decides on them
+        at once.
+        """
         self.on_leadership_change: list[Callable[[bool], None]] = []
-        """Called with True when this node has begun to lead, with False when it has stopped."""
+        """Listeners that are called with True when this node gains the leadership, and with False when it loses it."""
 
-    # ---- office -----------------------------------------------------------------------------------------------
+    # ---- Leadership ----------------------------------------------------------------------------------------
 
     def lead(self, journal: ProposalLog) -> None:
-        """This replica leads and has applied everything committed: take up the work from the state."""
+        """Start leading, and resume the work in the state. The replica must have applied all committed entries."""
         if self.is_leading:
-            self.follow()  # it was deposed and elected again within a moment
+            self.follow()  # This node was deposed and re-elected in quick succession.
         state = self._replica.state
         if self._cluster_clock.is_known:
             self._cluster_clock.not_before(state.now)
@@ -159,7 +172,7 @@ class Leader:
             },
         )
         self.timers.set(timers)
-        now = self._clock.wall()  # the voters' clocks are not known yet, and this is only for their order
+        now = self._clock.wall()  # The voters' clocks are unknown yet, but this only orders the timers.
         parts = chain.from_iterable(rows.timers(now) for rows in state.more.values())
         self.later(ROW_TIMERS_DELAY_S, lambda: self._load_row_timers(parts))
         self.breakers.load_from_state()
@@ -168,56 +181,60 @@ class Leader:
             listener(True)
 
     def _load_row_timers(self, parts: Iterator[Sequence[TimerSet]]) -> None:
-        """Alarms of tables, a part at a time: a hundred thousand at once would take as long as an election."""
+        """Load row timers one batch at a time. Loading 100,000 at once would take as long as an election."""
         some = next(parts, None)
         if some is not None:
             self.timers.set(some)
             self.later(ROW_TIMERS_PAUSE_S, lambda: self._load_row_timers(parts))
 
     def observe_time(self, time: float, late_s_max: float = math.inf) -> None:
-        """Cluster time by the leader's word, for when this node takes over: a log at rest tells none."""
+        """Track the current leader's cluster time, in case this node takes over. An idle log does not carry
+        the time.
+        """
         if not self.is_leading:
             self._cluster_clock.observe(time, late_s_max)
 
     @property
     def membership(self) -> MembershipTables:
-        """Who belongs to the cluster, as far as this replica has applied."""
+        """The cluster's members, according to this replica's applied state."""
         return self._replica.state.membership
 
     @property
     def state(self) -> State:
-        """What this replica has applied."""
+        """This replica's applied state."""
         return self._replica.state
 
     @property
     def cluster_level(self) -> int:
-        """The feature level (levels.py)."""
+        """The cluster feature level (see levels.py)."""
         return self._replica.state.level
 
     @property
     def cluster_time(self) -> float:
-        """Now, by this node's idea of it."""
+        """This node's estimate of the current cluster time."""
         return self._cluster_clock.now()
 
     @property
     def loop_time(self) -> float:
-        """Now, as `Worker.handed` has it."""
+        """The event loop's current time, as used in `Worker.dispatched`."""
         return self._loop.time()
 
-    # ---- taking over ------------------------------------------------------------------------------------------
+    # ---- Takeover ------------------------------------------------------------------------------------------
 
     @property
     def takeover(self) -> TakeOver | None:
-        """What is held since this node began to lead; None when all of it is decided."""
+        """The attempts inherited from the previous leader, or None once all of them are decided."""
         return self._takeover
 
     def adopt(
         self, worker_id: str, running: Iterable[AttemptKey], ended: Iterable[AttemptKey]
     ) -> list[AttemptKey]:
-        """An attached worker has these, and reports of those on its way. The answer: what it must stop."""
-        reported = (
-            self.proposer.pending_outcomes()
-        )  # since the report: no other outcome of these would free a slot
+        """Adopt an attached worker's attempts, and return those that it must stop.
+
+        `ended` lists the attempts whose results the worker is still sending.
+        """
+        # Reported since the worker made its list. No later outcome would free their slots.
+        reported = self.proposer.pending_outcomes()
         to_stop = [key for key in running if key in reported or not self._adopt(worker_id, key, runs=True)]
         for key in ended:
             if key not in reported:
@@ -239,7 +256,7 @@ class Leader:
             return False
         self.scheduler.withdraw(key)
         if ready.scope.attempts.get(ready.attempt.segment) is not ready.attempt:
-            return False  # it has ended since, and only waits here to be forgotten
+            return False  # It has ended in the meantime, so this entry was stale.
         self.scheduler.adopt(worker_id, ready)
         if runs:
             self.dispatcher.watch_heartbeats(ready)
@@ -248,20 +265,20 @@ class Leader:
         return True
 
     def suspend_heartbeats(self, worker_id: str) -> None:
-        """The link to this worker is down: its attempts owe no heartbeats until it has reported anew."""
+        """Suspend the heartbeat deadlines of a disconnected worker's attempts until it reports again."""
         worker = self.scheduler.workers.get(worker_id)
         if worker is not None:
             self.dispatcher.heartbeats.suspend(worker.running)
 
     def should_run(self, ready: ReadyAttempt) -> bool:
-        """Is this attempt to run? Not if a loop around its own has failed, either."""
+        """Return whether the attempt is still current and no enclosing loop has failed."""
         if not is_current(ready):
             return False
         is_nested = len(ready.scope.path) > 1
         return not (is_nested and is_doomed(ready.execution, ready.program, ready.scope))
 
     def requeue_undelivered(self, worker_id: str, received: set[AttemptKey]) -> None:
-        """An attached worker has told what it has: what was sent to it and never came is handed out again."""
+        """Dispatch again the attempts that were sent to the worker but are missing from its report."""
         worker = self.scheduler.workers[worker_id]
         for key in [key for key in worker.running if key not in received]:
             ready = self.scheduler.release(worker_id, key)
@@ -271,7 +288,10 @@ class Leader:
             self.reports.handle_loss(key, ready, AttemptLoss("not_taken", reason, False, False))
 
     def decide_takeover(self, receipt: CommitReceipt) -> None:
-        """Everybody who is up has reported, or the time for it is over. `receipt`: for what becomes of the rest."""
+        """Decide on the unclaimed attempts, once all live workers have reported or the wait has timed out.
+
+        `receipt` tracks the resulting commands.
+        """
         takeover, self._takeover = self._takeover, None
         if takeover is None:
             return
@@ -299,7 +319,7 @@ class Leader:
     def _recover_attempt(
         self, ready: ReadyAttempt, running: set[AttemptKey], receipt: CommitReceipt | None = None
     ) -> None:
-        """Nobody knows whether an active attempt that no worker has did run: a write is in doubt, others go again."""
+        """Recover an attempt that no worker has. An active write may have run and is in doubt. Others are requeued."""
         key = key_of(ready)
         if key in running or ready.execution.status:
             return
@@ -311,11 +331,11 @@ class Leader:
         self.dispatcher.push(ready)
 
     def attempts_in_transit(self) -> set[AttemptKey]:
-        """Attempts that a command speaks of which is not applied yet, or that wait to be handed out again."""
+        """Return the attempts that an unapplied command refers to, or that wait to be requeued."""
         return self.proposer.pending_outcomes().union(self.reports.requeues, self._aside)
 
     def view(self) -> LeaderView:
-        """What `why` needs to know beside the state."""
+        """Return the leader's in-memory information that `why` needs in addition to the state."""
         takeover = self._takeover
         return LeaderView(
             now=self._cluster_clock.now(),
@@ -330,7 +350,9 @@ class Leader:
         )
 
     def orphaned_attempts(self, x: Execution, in_transit: set[AttemptKey]) -> list[ReadyAttempt]:
-        """Attempts of an execution that should be here or at a worker, and are not. Always empty, unless by a bug."""
+        """Return the execution's attempts that should be queued or at a worker but are not. Only a bug
+        causes these.
+        """
         found: list[ReadyAttempt] = []
         program = self._replica.state.definitions[x.plan].program
         for scope in scopes_of(x):
@@ -350,14 +372,14 @@ class Leader:
         return ready
 
     def put_back(self, ready: ReadyAttempt) -> None:
-        """An attempt that was set aside, and did not run."""
+        """Requeue an attempt that was set aside and did not run."""
         key = key_of(ready)
-        if key in self._aside:  # else this node has stopped leading since, and a new leader decides
+        if key in self._aside:  # Otherwise the leadership has changed, and the new leader decides.
             self._aside.remove(key)
             self.redispatch(ready)
 
     def redispatch(self, ready: ReadyAttempt) -> None:
-        """It certainly did not run, and nobody has it: it has its turn again, or is withdrawn if it is not wanted."""
+        """Requeue an unassigned attempt that certainly did not run, or withdraw it if it should no longer run."""
         attempt = ready.attempt
         if self.should_run(ready):
             self.dispatcher.push(ready, again=True)
@@ -370,12 +392,12 @@ class Leader:
             self.proposer.submit(c.Withdrawn(*key_of(ready)))
 
     def rescue(self, ready: ReadyAttempt) -> None:
-        """Treat an attempt that nobody has as after a restart."""
+        """Recover an orphaned attempt in the same way as after a restart."""
         self._recover_attempt(ready, set())
         self.dispatcher.schedule()
 
     def follow(self) -> None:
-        """Somebody else leads now, or nobody: drop what is volatile, tell who waits."""
+        """Stop leading: discard the in-memory state, and notify waiting clients."""
         if not self.is_leading:
             return
         self.is_leading = False
@@ -406,7 +428,7 @@ class Leader:
         self._deadlines.clear()
 
     def later(self, delay_s: float, callback: Callable[[], None]) -> asyncio.TimerHandle:
-        """Call it then, if this node has led all the time."""
+        """Run the callback after a delay, unless this node loses the leadership in the meantime."""
 
         def run() -> None:
             self._handles.discard(handle)
@@ -418,7 +440,7 @@ class Leader:
         return handle
 
     def later_in_cluster_time(self, name: object, delay_s: float, callback: Callable[[], None]) -> None:
-        """The same for a deadline that comes also while the machine sleeps. One for each `name`: the newest counts."""
+        """Run the callback like `later`, but count time in suspend too. Replaces any deadline with the same `name`."""
         self.cancel_in_cluster_time(name)
 
         def run() -> None:
@@ -428,13 +450,15 @@ class Leader:
         self._deadlines[name] = (self.cluster_time + delay_s, run, self.later(delay_s, run))
 
     def cancel_in_cluster_time(self, name: object) -> None:
-        """Nothing is called for this name, if anything was to be."""
+        """Cancel the deadline with this name, if there is one."""
         found = self._deadlines.pop(name, None)
         if found is not None:
             self.cancel_later(found[2])
 
     def detect_suspend(self) -> None:
-        """Called each second: the timers of the event loop stood still while the machine slept, and are set anew."""
+        """Reschedule the timers if the machine was suspended, which stops the event loop's clock. Called
+        every second.
+        """
         offset = self._clock.monotonic() - self._loop.time()
         slept_s, self._clock_offset = offset - self._clock_offset, offset
         if slept_s < SUSPEND_THRESHOLD_S or not self.is_leading:
@@ -446,14 +470,16 @@ class Leader:
             self._deadlines[name] = (due, run, self.later(max(due - self.cluster_time, 0.0), run))
 
     def cancel_later(self, handle: asyncio.TimerHandle) -> None:
-        """What `later` was to call is not called."""
+        """Cancel a callback that `later` has scheduled."""
         handle.cancel()
         self._handles.discard(handle)
 
-    # ---- effects ----------------------------------------------------------------------------------------------
+    # ---- Effects -------------------------------------------------------------------------------------------
 
     def on_applied(self, batch: c.Batch[Any], fx: Effects) -> None:
-        """A batch took effect. On every replica; only a leader has something to do."""
+        """Perform an applied batch's effects and notify its waiters. Called on every replica, but only a
+        leader acts.
+        """
         items = self.proposer.take(batch.token)
         if self.is_leading:
             self._perform_effects(fx)
@@ -466,9 +492,8 @@ class Leader:
                     self._dropping.difference_update(item.command.plans)
 
     def _perform_effects(self, fx: Effects) -> None:
-        if (
-            self.scheduler.paused_queues is not self._replica.state.paused_queues
-        ):  # a snapshot has brought others
+        # A snapshot has replaced the collection.
+        if self.scheduler.paused_queues is not self._replica.state.paused_queues:
             self.scheduler.paused_queues = self._replica.state.paused_queues
         placement, regions = self.placement, self._replica.state.regions
         if regions is not placement.regions or regions.revision != placement.revision:
@@ -483,9 +508,10 @@ class Leader:
             if is_current(ready):
                 self.dispatcher.push(ready)
             elif ready.execution.status:
-                continue  # ready, and terminated, in the same batch
+                continue  # It became ready and was terminated in the same batch.
             elif ready.attempt.number == ready.number and ready.attempt.stage == STAGE_ACTIVE:
-                self.proposer.submit(c.Withdrawn(*key_of(ready)))  # ready, and ending, in the same batch
+                # It became ready and started ending in the same batch.
+                self.proposer.submit(c.Withdrawn(*key_of(ready)))
         for key in fx.cancels:
             self.dispatcher.stop(key)
         for key in fx.ends:
@@ -503,7 +529,7 @@ class Leader:
         if fx.ready or fx.parked:
             self.dispatcher.schedule()
 
-    # ---- workers ----------------------------------------------------------------------------------------------
+    # ---- Workers -------------------------------------------------------------------------------------------
 
     def attach(
         self,
@@ -515,8 +541,10 @@ class Leader:
         labels: Mapping[str, str] | None = None,
         slots: int | None = None,
     ) -> None:
-        """A worker is there and takes up to `capacity` attempts at once. With `slots` it is given no more ahead than
-        keeps these busy (ahead.py)."""
+        """Add a worker that accepts up to `capacity` attempts at once.
+
+        With `slots`, prefetch is limited to what keeps that many slots busy (see scheduling/prefetch.py).
+        """
         window = PrefetchWindow(slots, self._settings.ahead_s) if slots is not None else None
         worker = Worker(worker_id, sink, capacity, queues, labels, window)
         worker.since = self._loop.time()
@@ -527,7 +555,7 @@ class Leader:
         self.dispatcher.schedule()
 
     def set_capacity(self, worker_id: str, capacity: int) -> None:
-        """A worker has more or fewer slots than before. 0: it finishes what it has and gets nothing more."""
+        """Change a worker's capacity. At 0, it finishes its tasks and gets no new ones."""
         worker = self.scheduler.workers.get(worker_id)
         if worker is None:
             return
@@ -538,7 +566,7 @@ class Leader:
             self.dispatcher.schedule()
 
     def detach(self, worker_id: str, reason: str, receipt: CommitReceipt | None = None) -> None:
-        """A worker is gone for good (its lease has ended): what it had is lost, and may have run."""
+        """Remove a worker whose lease has ended. Its attempts are recorded as lost, and may have run."""
         node = worker_id if self.cluster_level >= ANALYTICS_LEVEL else None
         worker = self.scheduler.workers.get(worker_id)
         for ready in self.scheduler.remove_worker(worker_id):
@@ -553,30 +581,35 @@ class Leader:
         self.dispatcher.schedule()
 
     def forget(self, worker_id: str) -> None:
-        """This node leads no more: what the worker has is another leader's to decide."""
+        """Remove a worker after losing the leadership. The next leader decides on its attempts."""
         self.scheduler.remove_worker(worker_id)
 
     def has_writes(self, worker_id: str) -> bool:
-        """Does this worker run an attempt that may write?"""
+        """Return whether the worker runs an attempt that may write."""
         worker = self.scheduler.workers.get(worker_id)
         return worker is not None and any(
             ready.program.writes[ready.attempt.segment] for ready in worker.running.values()
         )
 
-    # ---- definitions ------------------------------------------------------------------------------------------
+    # ---- Definitions ---------------------------------------------------------------------------------------
 
     def has_definition(self, plan: bytes) -> bool:
-        """May a start rely on this definition being in the state when it is applied?"""
+        """Return whether a start can rely on the definition still being in the state when it is applied."""
         return plan in self._replica.state.definitions and plan not in self._dropping
 
     def has_many_new_definitions(self) -> bool:
-        """Since the last look at them, or since this node leads: a new leader may find a thousand times too many."""
+        """Return whether enough definitions were added since the last cleanup to justify another.
+
+        A new leader counts all definitions as new, because it may inherit far too many.
+        """
         more = len(self._replica.state.definitions) - len(self._dropping) - self._definitions_seen
         return self.is_leading and more > self._settings.definitions_idle_max // 2
 
     def drop_idle_definitions(self) -> None:
-        """Propose to forget definitions that nothing has referred to for `definition_keep_s`, and those that have been
-        idle for longest of more than `definitions_idle_max`."""
+        """Propose to drop definitions that have been unreferenced for `definition_keep_s`.
+
+        If more than `definitions_idle_max` others are idle, the oldest of those are dropped too.
+        """
         if not self.is_leading:
             return
         now = self._cluster_clock.now()
@@ -597,5 +630,7 @@ class Leader:
 
 
 def _no_takeover() -> TakeOver | None:
-    """Workers here are attached by hand: nobody else can have anything."""
+    """Skip the takeover. This is the default for directly attached workers, where no other worker can have
+    attempts.
+    """
     return None

@@ -1,4 +1,4 @@
-"""A client's call, from its commands to their answers."""
+"""Collects the results of the commands that one client request has proposed."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from node.errors import (
     Unavailable,
 )
 
-_JOIN_STATUS: Final = {  # what a membership is refused for -> HTTP status
+_JOIN_STATUS: Final = {  # Maps the code of a rejected membership change to an HTTP status.
     "token_unknown": 403,
     "token_expired": 403,
     "token_used": 403,
@@ -34,7 +34,7 @@ _JOIN_STATUS: Final = {  # what a membership is refused for -> HTTP status
 
 
 class PendingCall:
-    """A client's call with several parts, answered in applies; one future for all of it."""
+    """A client request with one result slot per command. Its future completes when all slots are settled."""
 
     __slots__ = ("_waits", "_watch", "accepted", "future", "remaining", "results")
 
@@ -54,14 +54,14 @@ class PendingCall:
         self._watch = watch
 
     def settle(self, slot: int, result: Any) -> None:
-        """This part is decided."""
+        """Store the final result of a slot."""
         self.results[slot] = result
         self.remaining -= 1
         if not self.remaining and not self.future.done():
             self.future.set_result(None)
 
     def answer(self, slot: int, answer: CommandResponse) -> None:
-        """See Waiter: with `waits`, an accepted execution keeps the part open until it has ended."""
+        """Implement `Waiter`. With `waits`, the slot of an accepted execution stays open until the execution ends."""
         if (
             self._waits
             and type(answer) is StartAccepted
@@ -75,24 +75,24 @@ class PendingCall:
         self.settle(slot, answer)
 
     def on_execution_ended(self, slot: int) -> None:
-        """The execution of this part has ended."""
+        """Settle the slot whose execution has ended."""
         accepted = self.accepted.pop(slot, None)
         if accepted is not None:
             self.settle(slot, accepted)
 
     def fail(self, slot: int, error: ThaiyyalError) -> None:
-        """See Waiter."""
+        """Settle the slot with an error."""
         self.settle(slot, error)
 
     def stop_waiting(self) -> None:
-        """The client's patience is over: parts that are accepted are answered as they are."""
+        """Settle the accepted slots without waiting for their executions, because the client's wait has timed out."""
         self._waits = False
         for slot in list(self.accepted):
             self.on_execution_ended(slot)
 
 
 def refusal_error(result: Any, by: Caller | None = None) -> ThaiyyalError:
-    """What a client is told when its command was refused. `by`: who asked."""
+    """Convert the result of a rejected command to the error for the caller `by`."""
     if isinstance(result, ThaiyyalError):
         return result
     if not isinstance(result, CommandRefused):
@@ -109,7 +109,7 @@ def refusal_error(result: Any, by: Caller | None = None) -> ThaiyyalError:
         return NotFound(result.message)
     if result.code == "idempotency_key_reused":
         used = result.message
-        if by is not None and by.asks:  # by an execution that may not be there for them
+        if by is not None and by.asks:  # The caller may not be allowed to see that execution.
             used = used.partition(" (execution ")[0]
         return RequestInvalid(f"{used}; give this one another key", code=Conflict.code)
     if result.code in _JOIN_STATUS:

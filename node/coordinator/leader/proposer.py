@@ -1,4 +1,4 @@
-"""The leader's proposals: commands of a moment become one batch in the log, and its answers go to who waits."""
+"""Batches the leader's pending commands into log entries, and delivers the results to their waiters."""
 
 from __future__ import annotations
 
@@ -31,60 +31,60 @@ from raft import errors as raft_errors
 
 log = logging.getLogger(__name__)
 
-_COMMAND_BYTES: Final = 150  # of a command without its values
+_COMMAND_BYTES: Final = 150  # Estimated size of a command without its values.
 _CALLER_BYTES: Final = 150
 _SLOWER_SHARE: Final = 0.02
-"""Of a slower commit in the estimate: most of them have only waited for this process."""
+"""The weight of a slower commit in the estimate. It is low, because most slow commits only waited for this process."""
 _ENCODING_ERRORS: Final = (ValueError, TypeError, OverflowError, msgspec.MsgspecError)
-"""Of a command that cannot be written, or not be read again."""
+"""The errors raised for a command that cannot be encoded, or cannot be decoded again."""
 
 
 class ProposalLog(Protocol):
-    """What the leader needs of raft."""
+    """The part of Raft that the leader uses."""
 
     def propose_nowait(self, command: bytes) -> asyncio.Future[Any]:
-        """Committed and applied, or an error of raft.errors."""
+        """Return a future that completes when the entry is applied, or fails with an error from `raft.errors`."""
         ...
 
 
 class Waiter(Protocol):
-    """Somebody who wants the answer to a command."""
+    """A recipient of a command's result."""
 
     def answer(self, slot: int, answer: CommandResponse) -> None:
-        """Applied. Called inside apply: decide and note, no more."""
+        """Receive the result of an applied command. This runs inside apply, so it should only record the result."""
         ...
 
     def fail(self, slot: int, error: ThaiyyalError) -> None:
-        """Not applied, or not known."""
+        """Receive the error of a command that was not applied, or whose outcome is unknown."""
         ...
 
 
 class CommitReceipt:
-    """Tells when everything that was submitted under it has taken effect, or needs no more commit.
+    """Calls back once all commands submitted with it have been applied or no longer need a commit.
 
-    Never tells when this node stops leading before that: then nobody here knows.
+    If this node loses the leadership first, the outcome is unknown and the callback never runs.
     """
 
     __slots__ = ("_on_done", "_pending")
 
     def __init__(self, on_done: Callable[[], None]) -> None:
-        """`then` is called inside an apply, or inside `settle`: decide and note, no more."""
-        self._pending = 1  # whoever fills it: `settle` when all is submitted
+        """Store the callback. It runs inside apply or `settle`, so it should only record the outcome."""
+        self._pending = 1  # The creator calls `settle` after submitting everything.
         self._on_done = on_done
 
     def add(self) -> None:
-        """One more command."""
+        """Count one more pending command."""
         self._pending += 1
 
     def settle(self) -> None:
-        """One command less."""
+        """Count one command as done, and run the callback if it was the last."""
         self._pending -= 1
         if not self._pending:
             self._on_done()
 
 
 class InboxItem(msgspec.Struct, gc=False):
-    """A command in the inbox. `first` goes before it into the same batch."""
+    """A command in the inbox. `first` is placed before it in the same batch."""
 
     command: c.Command
     size: int
@@ -93,11 +93,11 @@ class InboxItem(msgspec.Struct, gc=False):
     slot: int = 0
     receipt: CommitReceipt | None = None
     caller: LoggedCaller | None = None
-    guard: c.ClaimChangeRequest | None = None  # right before it
+    guard: c.ClaimChangeRequest | None = None  # Placed directly before the command.
 
 
 def to_client_error(error: BaseException) -> ThaiyyalError:
-    """An error of the log as the API's clients see it."""
+    """Convert a Raft error to the error that API clients receive."""
     text = str(error)
     if isinstance(error, raft_errors.NotLeader):
         return NotLeader(text, leader_id=error.leader_id)
@@ -113,7 +113,7 @@ def to_client_error(error: BaseException) -> ThaiyyalError:
 
 
 class Proposer:
-    """Owner of the inbox, and of what is on its way into the log. Open while this node leads."""
+    """Owns the inbox and the proposals in flight. It is open while this node leads."""
 
     def __init__(
         self,
@@ -123,7 +123,7 @@ class Proposer:
         later: Callable[[float, Callable[[], None]], object],
         decode: Callable[[bytes], object],
     ) -> None:
-        """`decode`: reads an entry as every replica does; raises for what none could."""
+        """Create a closed proposer. `decode` must read an entry as the replicas do, and raise if they could not."""
         self._decode = decode
         self._settings = settings
         self.on_caller: Callable[[Caller], None] = lambda caller: None
@@ -134,38 +134,37 @@ class Proposer:
         self._loop = asyncio.get_running_loop()
         self._log: ProposalLog | None = None
         self._inbox: deque[InboxItem] = deque()
-        self._big: deque[InboxItem] = deque()  # each larger than an entry
+        self._big: deque[InboxItem] = deque()  # Commands that are larger than one entry.
         self._inbox_bytes = 0
-        self._failed: list[
-            InboxItem
-        ] = []  # our own commands whose batch was refused; they go again in a moment
-        self._sent: dict[int, list[InboxItem]] = {}  # token -> what the batch was made of
-        self._parts: deque[_MultipartSender] = (
-            deque()
-        )  # batches too big for an entry; the first one is being sent
+        self._failed: list[InboxItem] = []  # Internal commands of a failed batch, to be retried soon.
+        self._sent: dict[int, list[InboxItem]] = {}  # The items of each batch in flight, by token.
+        # Batches that span several entries. The first is being sent.
+        self._parts: deque[_MultipartSender] = deque()
         self._next_token = rng.getrandbits(56) << 6
         self._pump_scheduled = False
-        self._timed = (-1, 0.0)  # token of a batch under way, and when it was proposed
-        self._commit_s = 0.0  # what disk and network take: near the least of the last commits
+        self._timed = (-1, 0.0)  # Token and proposal time of the batch being timed.
+        self._commit_s = 0.0  # Disk and network latency: near the minimum of recent commits.
         self.way_s = 0.0
-        """Of a commit, to another region and back; 0.0: a majority is here."""
-        self._far: dict[int, tuple[int, int]] = {}  # token -> (bytes, requests) of a batch on that way
+        """The cross-region round-trip time of a commit, or 0.0 if this region has a majority."""
+        self._far: dict[int, tuple[int, int]] = {}  # (bytes, requests) of each cross-region batch, by token.
         self.far_requests = 0
-        """Commands on that way for which somebody waits: neither the inbox nor the state shows them."""
+        """Client commands in cross-region batches in flight. Neither the inbox nor the state counts them."""
         self._gap_ends_at = 0.0
         self._waits_for_gap = False
         self.relief_s: Callable[[], float | None] = _no_successor
-        """In how many seconds a voter with room leads, should this disk be full; None: not soon."""
+        """Returns the seconds until a voter with free disk space takes over if this disk is full, or None
+        if not soon.
+        """
         self.proposals_total = 0
         self.commands_total = 0
 
     def open(self, journal: ProposalLog) -> None:
-        """This node leads, with this log."""
+        """Start proposing to the log, because this node has become the leader."""
         self._log = journal
         self._clear()
 
     def close(self) -> None:
-        """It does not any more: tell who waits."""
+        """Stop proposing, and fail the waiters of unsent commands with NotLeader."""
         self._log = None
         error = NotLeader("this node does not lead any more; nothing was accepted")
         for item in (*self._inbox, *self._big):
@@ -182,7 +181,7 @@ class Proposer:
         self._failed.clear()
         self._inbox_bytes = 0
         self._parts.clear()
-        self._waits_for_gap = False  # its timer ends with the office
+        self._waits_for_gap = False  # A leadership change cancels its timer.
 
     @property
     def inbox_commands(self) -> int:
@@ -191,12 +190,12 @@ class Proposer:
 
     @property
     def commands_pending(self) -> int:
-        """Commands that are not applied yet."""
+        """The number of commands that are not applied yet."""
         return self.inbox_commands + sum(map(len, self._sent.values()))
 
     @property
     def inbox_bytes(self) -> int:
-        """About the bytes of these."""
+        """The approximate size of the commands that wait for their batch."""
         return self._inbox_bytes
 
     def submit(
@@ -210,10 +209,11 @@ class Proposer:
         receipt: CommitReceipt | None = None,
         caller: Caller | None = None,
     ) -> None:
-        """Propose with the next batch. `size`: bytes of the values in it; `caller`: who asked, for the audit log.
+        """Queue a command for the next batch.
 
-        Without a waiter it is proposed until it is in the log, or this node does not lead any more; `receipt` is
-        settled when it has taken effect.
+        `size` is the size of its values in bytes, and `caller` is recorded in the audit log. A command without a waiter
+        is retried until it is in the log or this node loses the leadership. Its `receipt` is settled once it is
+        applied.
         """
         if self._log is None:
             if waiter is not None:
@@ -221,7 +221,8 @@ class Proposer:
             return
         guard, known = None, None
         if caller is not None:
-            if caller.carries and command.audit_description() is not None:  # the others are on the way to it
+            # Unaudited commands only prepare the change.
+            if caller.carries and command.audit_description() is not None:
                 guard = c.ClaimChangeRequest(caller.tenant, caller.carries, caller.carrier)
             if not isinstance(command, c.Signal):  # The groups of an approver are never stored.
                 self.on_caller(caller)
@@ -240,13 +241,13 @@ class Proposer:
             self.schedule()
 
     def schedule(self) -> None:
-        """Propose what waits, when this turn of the loop is over."""
+        """Propose the pending commands in the next iteration of the event loop."""
         if not self._pump_scheduled and self._log is not None:
             self._pump_scheduled = True
             self._loop.call_soon(self._pump)
 
     def _pump(self) -> None:
-        """Propose what waits, unless enough is under way."""
+        """Propose the pending commands, up to the limit of proposals in flight."""
         self._pump_scheduled = False
         settings = self._settings
         in_flight_max = 1 if self._commit_s < settings.quick_commit_s else settings.proposals_max
@@ -256,7 +257,7 @@ class Proposer:
             self._log is not None
             and self._inbox
             and len(self._sent) - len(self._parts) < in_flight_max
-            and len(self._parts) < settings.proposals_max  # or they pile up, and no limit counts them
+            and len(self._parts) < settings.proposals_max  # Otherwise they pile up outside any limit.
         ):
             if (
                 self._inbox_bytes <= settings.entry_bytes_max
@@ -271,8 +272,11 @@ class Proposer:
             self._propose([self._big.popleft()])
 
     def _cross_region_window(self) -> int:
-        """One more after each gap, and those that are full anyway. Without gaps a crowd would use up the window in a
-        moment, and the next ones would wait a round trip for room."""
+        """Return how many proposals may be in flight when commits cross regions.
+
+        Full batches go at once, and one more after each pacing gap. Without pacing, a burst would use up the window,
+        and later commands would wait for a whole round trip.
+        """
         settings, now = self._settings, self._loop.time()
         in_flight = len(self._sent) - len(self._parts)
         more = max(
@@ -293,7 +297,7 @@ class Proposer:
         self.schedule()
 
     def _take_batch(self) -> list[InboxItem]:
-        """At least one, out of the inbox."""
+        """Remove and return as many inbox items as fit in one entry, but at least one."""
         items = [self._inbox.popleft()]
         size = items[0].size
         while self._inbox and len(items) < self._settings.entry_commands_max:
@@ -310,7 +314,7 @@ class Proposer:
         now, chance = self._clock.now(), self._rng.random()
         try:
             commands, data = self._encode_batch(now, chance, token, items)
-        except _ENCODING_ERRORS:  # one of them; the others must not suffer for it
+        except _ENCODING_ERRORS:  # One bad command must not fail the others.
             items = [item for item in items if self._is_encodable(item)]
             if not items:
                 return
@@ -318,7 +322,8 @@ class Proposer:
         self._sent[token] = items
         self.proposals_total += 1
         self.commands_total += len(commands)
-        if len(data) <= self._settings.entry_bytes_max * 17 // 16:  # sizes are estimates; an entry has room
+        # Sizes are estimates, and entries have slack.
+        if len(data) <= self._settings.entry_bytes_max * 17 // 16:
             if self._timed[0] not in self._sent:
                 self._timed = (token, self._loop.time())
             if self.way_s:
@@ -336,8 +341,10 @@ class Proposer:
     def _encode_batch(
         self, now: float, chance: float, token: int, items: Iterable[InboxItem]
     ) -> tuple[list[c.Command], bytes]:
-        """A batch of them. Raises one of _UNFIT: the bytes are read here, ahead of their commit. Types are not checked
-        when they are written, and an entry that is committed and cannot be read ends every replica."""
+        """Encode a batch, and verify that it can be decoded. Raises one of `_ENCODING_ERRORS`.
+
+        Encoding does not check types, and a committed entry that cannot be decoded would stop every replica.
+        """
         commands: list[c.Command] = []
         callers: list[tuple[int, LoggedCaller]] = []
         for item in items:
@@ -353,7 +360,7 @@ class Proposer:
         return commands, data
 
     def _is_encodable(self, item: InboxItem) -> bool:
-        """Can this be in the log? What cannot is refused, a report of it becomes a loss of its attempt."""
+        """Return whether the item can be logged. If not, fail its request, or record a report as a lost attempt."""
         try:
             self._encode_batch(0.0, 0.0, 0, [item])
         except _ENCODING_ERRORS as error:
@@ -379,7 +386,7 @@ class Proposer:
         return True
 
     def _end_of_parts(self, token: int) -> None:
-        """If this was the batch being sent in parts, the next such one may go: replicas gather one at a time."""
+        """Start the next multipart batch if this was the current one. Replicas assemble only one at a time."""
         if self._parts and self._parts[0].token == token:
             self._parts.popleft()
             if self._parts:
@@ -395,7 +402,7 @@ class Proposer:
         future.add_done_callback(lambda done: self._on_proposal_done(token, done))
 
     def propose_part(self, data: bytes) -> asyncio.Future[Any]:
-        """For `_Parts`. Raises RaftError."""
+        """Propose one part for `_MultipartSender`. Raises RaftError."""
         if self._log is None:
             raise raft_errors.NotLeader("this node does not lead any more")
         return self._log.propose_nowait(data)
@@ -406,8 +413,11 @@ class Proposer:
             self.proposal_failed(token, error)
 
     def proposal_failed(self, token: int, error: BaseException) -> None:
-        """A batch was not applied, or it is not known whether. Clients are told; our own commands go again: reports,
-        timers and losses are fenced, so a repetition does no harm."""
+        """Handle a batch that was not applied, or whose outcome is unknown.
+
+        Clients get an error, and internal commands are retried. That is safe, because reports, timers and losses are
+        fenced.
+        """
         items = self._sent.pop(token, None)
         if items is None:
             return
@@ -433,7 +443,7 @@ class Proposer:
         self.schedule()
 
     def disk_full_error(self, problem: str) -> ThaiyyalError:
-        """What a client is told when this disk is full: to come back once another node leads, if one will soon."""
+        """Return the client's error for a full disk. It invites a retry if another node will lead soon."""
         relief_s = self.relief_s()
         if relief_s is None:
             return StorageFull(problem)
@@ -447,7 +457,7 @@ class Proposer:
         self.schedule()
 
     def pending_outcomes(self) -> set[AttemptKey]:
-        """Attempts whose end is about to be committed."""
+        """Return the attempts whose outcome is submitted but not applied yet."""
         keys: set[AttemptKey] = set()
         for items in (self._inbox, self._big, self._failed, *self._sent.values()):
             for item in items:
@@ -459,7 +469,7 @@ class Proposer:
         return keys
 
     def pending_outcomes_from(self, nodes: Collection[str]) -> set[AttemptKey]:
-        """Of these, the ones that may have run at one of those nodes."""
+        """Return the attempts with a pending result or loss that may have run on one of the nodes."""
         return {
             (command.id, command.segment, command.path, command.attempt)
             for items in (self._inbox, self._big, self._failed, *self._sent.values())
@@ -469,7 +479,7 @@ class Proposer:
         }
 
     def take(self, token: int) -> list[InboxItem] | None:
-        """The batch is applied: what it was made of, if it was proposed here."""
+        """Remove and return the items of an applied batch, or None if this node did not propose it."""
         if token == self._timed[0]:
             slower_s = self._loop.time() - self._timed[1] - self._commit_s
             self._commit_s += slower_s if slower_s < 0 else slower_s * _SLOWER_SHARE
@@ -478,7 +488,7 @@ class Proposer:
         return self._sent.pop(token, None)
 
     def notify_waiters(self, token: int, items: list[InboxItem], answers: list[CommandResponse]) -> None:
-        """Tell everybody who waits for a command of this batch."""
+        """Deliver an applied batch's results to its waiters, and settle its receipts."""
         position = 0
         for item in items:
             position += (item.first is not None) + (item.guard is not None)
@@ -493,7 +503,7 @@ class Proposer:
 
 
 def _no_successor() -> None:
-    """Nobody would lead in the place of this node."""
+    """Report that no other node would take over."""
 
 
 class _MultipartSender:
@@ -514,7 +524,7 @@ class _MultipartSender:
         self._failed = False
 
     def start(self) -> None:
-        """Send the first ones; the rest follows as they are committed."""
+        """Send parts until the window is full. The rest follow as these are committed."""
         while not self._failed and self._next < len(self._parts) and self._in_flight < self._window:
             part = self._parts[self._next]
             self._next += 1
@@ -527,7 +537,9 @@ class _MultipartSender:
             future.add_done_callback(self._done)
 
     def stop(self) -> None:
-        """This node leads no more. What has been sent as a whole may still take effect: its futures tell."""
+        """Fail a partly sent batch after a leadership loss. A fully sent one may still apply, so its
+        futures decide.
+        """
         if self._next < len(self._parts):
             self._fail(raft_errors.NotLeader("this node does not lead any more; nothing was accepted"))
 
@@ -540,7 +552,7 @@ class _MultipartSender:
             self.start()
 
     def _fail(self, error: BaseException) -> None:
-        """Nothing more is sent. Without all of its parts a batch has no effect, so a definite error stays one."""
+        """Stop sending. A batch with a missing part has no effect, so a definite error remains definite."""
         if not self._failed:
             self._failed = True
             self._proposer.proposal_failed(self.token, error)

@@ -1,6 +1,7 @@
-"""What the leader counts about tasks for the metrics (node/telemetry/metrics.py): plain ints, added to as it goes.
+"""The leader's task counters and histograms, which node/telemetry/metrics.py exports.
 
-Volatile, and never reset: a node that led before and leads again goes on counting. Label values are bounded here.
+They are plain numbers in memory and are never reset, so a node that regains the leadership continues counting. This
+module limits the cardinality of the labels.
 """
 
 from __future__ import annotations
@@ -21,15 +22,18 @@ if TYPE_CHECKING:
     from node.coordinator.leader.leader import Leader
 
 PAIRS_MAX: Final = 100
-"""Of queue and step type with histograms of their own; the rest shares one. Each is some 25 lines of /metrics."""
+"""Maximum number of (queue, step type) pairs with their own histograms.
+
+All further pairs share one series. Each histogram adds about 25 lines to /metrics.
+"""
 _Pair = tuple[str, str]
 
 EXECUTION_BUCKETS_S: Final = (0.01, 0.1, 1.0, 10.0, 60.0, 600.0, 3600.0, 86_400.0)
-"""Seconds: from one quick task to a day of waiting."""
+"""Histogram buckets for execution durations, from one quick task to a day of waiting."""
 
 
 class TaskSeries:
-    """What is counted of one queue and step type."""
+    """The metrics of one queue and step type."""
 
     __slots__ = ("outcomes", "retries", "runs", "step_type", "waits")
 
@@ -42,15 +46,14 @@ class TaskSeries:
 
 
 class TaskMetrics:
-    """Owned by the leader's shell. A program remembers the series of its segments: no task is looked up by name."""
+    """Collects the leader's task metrics. A program caches the series of its segments, to avoid a lookup per task."""
 
     def __init__(self) -> None:
         self.dispatches = Histogram(TASK_BUCKETS)
         self.executions = Histogram(EXECUTION_BUCKETS_S)
-        self.statuses: Counter[str] = (
-            Counter()
-        )  # of live executions, at the last round of looks at all of them
-        self._seen: Counter[str] = Counter()  # in the round under way
+        # Live executions by status, as of the last complete scan.
+        self.statuses: Counter[str] = Counter()
+        self._seen: Counter[str] = Counter()  # The counts of the current scan.
         self._series: dict[_Pair, TaskSeries] = {}
 
     def _find(self, program: Program, segment: int) -> TaskSeries:
@@ -61,7 +64,7 @@ class TaskMetrics:
         return series
 
     def record_dispatch(self, program: Program, attempt: Attempt, waited_s: float) -> None:
-        """A task goes to a worker."""
+        """Record that a task was sent to a worker."""
         series: TaskSeries = program.series[attempt.segment] or self._find(program, attempt.segment)
         series.waits.observe(waited_s if waited_s > 0 else 0.0)
         if attempt.failures or attempt.losses or attempt.lost:
@@ -70,7 +73,7 @@ class TaskMetrics:
     def record_result(
         self, program: Program, segment: int, error: StepError | None, ran_s: float | None
     ) -> None:
-        """A worker has reported an attempt that was with it."""
+        """Record the outcome and run time that a worker reported for an attempt."""
         series: TaskSeries = program.series[segment] or self._find(program, segment)
         if ran_s is not None:
             series.runs.observe(ran_s)
@@ -80,20 +83,20 @@ class TaskMetrics:
         series.outcomes[outcome] += 1
 
     def record_loss(self, program: Program, segment: int) -> None:
-        """An attempt that began has no result, and will have none."""
+        """Record that a started attempt will never have a result."""
         series: TaskSeries = program.series[segment] or self._find(program, segment)
         series.outcomes["lost"] += 1
 
     def record_status(self, status: str) -> None:
-        """A live execution has this status."""
+        """Count a live execution's status in the current scan."""
         self._seen[status] += 1
 
     def end_round(self) -> None:
-        """All live executions were looked at."""
+        """Publish the status counts after all live executions were scanned."""
         self.statuses, self._seen = self._seen, Counter()
 
     def snapshot(self) -> Mapping[str, Any]:
-        """By the names that the table of metrics has."""
+        """Return the values under the names that the metrics table uses."""
         attempts: Counter[_Pair] = Counter()
         retries: Counter[str] = Counter()
         for series in self._series.values():
@@ -111,7 +114,7 @@ class TaskMetrics:
 
 
 def coordinator_metrics(leader: Leader) -> dict[str, Any]:
-    """Of the replicated state and of the leader's office, beside what the coordinator's `stats` have."""
+    """Return the metrics of the replicated state and the leader that the coordinator's `stats` do not include."""
     state, scheduler = leader.state, leader.scheduler
     breakers = Counter("forced" if row.state == CLOSED else row.state for row in state.breakers.rows.values())
     dead_letters = state.deadletters.stats()
@@ -131,7 +134,7 @@ def coordinator_metrics(leader: Leader) -> dict[str, Any]:
 
 
 def queue_ages(reasons: Iterable[WaitingReason], now: float) -> dict[str, float]:
-    """Queue -> seconds that its oldest task has waited; of the oldest `SERIES_MAX` queues."""
+    """Return the wait in seconds of each queue's oldest task, for the `SERIES_MAX` queues with the longest waits."""
     ages: dict[str, float] = {}
     for reason in reasons:
         age = max(now - reason.waiting_since, 0.0) if reason.waiting_since else 0.0

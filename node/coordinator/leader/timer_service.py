@@ -1,4 +1,4 @@
-"""Timers of the state ring here: on cluster time, and on wall time for those that name a date."""
+"""Fires the timers of the replicated state. Timers for a date use wall time, and all others cluster time."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.effects import ROW_TIMER, TimerSet
 
 CLOCK_STEP_S: Final = 0.001
-"""A loop may wake up so much early, and would find nothing due again and again until its clock has gone on."""
+"""How early the event loop may wake up. Without this margin, it would spin until its clock advances."""
 
 
 class TimerService:
-    """Owner of the timer wheels of a leader."""
+    """Owns the leader's timer wheels, and fires the timers that are due."""
 
     def __init__(
         self,
@@ -28,7 +28,9 @@ class TimerService:
         per_tick_max: int,
     ) -> None:
         self.wall: Callable[[], float] = clock.wall
-        """What dates go by, in Unix seconds. It may jump; -inf: not known yet, so no date has come."""
+        """The clock for dates, in Unix seconds. It may jump. While the time is unknown it returns -inf, so no date is
+        due.
+        """
         self._cluster_clock = cluster_clock
         self._submit = submit
         self._per_tick_max = per_tick_max
@@ -38,16 +40,16 @@ class TimerService:
         self._alarm: asyncio.TimerHandle | None = None
         self._alarm_at = float("inf")
         self.listeners: dict[str, Callable[[list[str]], None]] = {}
-        """Of timers that tables have set (ROW_TIMER): by the name of the table, told which of its rows are due."""
+        """Callbacks for row timers (`ROW_TIMER`), by table name. Each receives the keys of the rows that are due."""
         self.fired_total = 0
         self.lag_s = 0.0
 
     def __len__(self) -> int:
-        """Deadlines that have not come."""
+        """Return the number of pending timers."""
         return len(self._wheel) + len(self._wall_wheel)
 
     def clear(self) -> None:
-        """Forget all of them."""
+        """Cancel all timers."""
         self._wheel = TimerWheel()
         self._wall_wheel = TimerWheel()
         if self._alarm is not None:
@@ -56,31 +58,31 @@ class TimerService:
         self._alarm_at = float("inf")
 
     def set(self, timers: Iterable[TimerSet]) -> None:
-        """These are to ring."""
+        """Schedule the timers."""
         for timer in timers:
             (self._wall_wheel if timer.wall else self._wheel).set(timer.key, timer.due)
         self._set_alarm()
 
     def drop(self, timers: Iterable[TimerSet]) -> None:
-        """These are not, any more."""
+        """Cancel the timers."""
         for timer in timers:
             (self._wall_wheel if timer.wall else self._wheel).clear(timer.key, timer.due)
 
     def recheck(self) -> None:
-        """The machine has slept, and what was to ring for the next deadline with it."""
+        """Check for due timers after the machine was suspended, which also delayed the scheduled wake-up."""
         if self._alarm is not None:
             self._alarm.cancel()
             self._fire_due()
 
     def _set_alarm(self) -> None:
-        """Wake up for the next deadline, on whichever clock it is."""
+        """Schedule a wake-up for the earliest deadline of either clock."""
         delay = float("inf")
         due = self._wheel.next_due()
         if due is not None:
             delay = due - self._cluster_clock.now()
         due = self._wall_wheel.next_due()
         if due is not None:
-            delay = min(delay, due - self.wall(), RECHECK_S)  # it may jump: look again
+            delay = min(delay, due - self.wall(), RECHECK_S)  # Poll, because wall time may jump.
         if delay == float("inf"):
             return
         at = self._loop.time() + max(delay, 0.0)

@@ -1,8 +1,8 @@
-"""Deadlines on one clock, cheap to set and to clear: a wheel of buckets over a heap of bucket numbers.
+"""A timer wheel for one clock: buckets of deadlines, and a heap of bucket numbers. Setting and clearing are cheap.
 
-Never early: a deadline falls into the bucket that ends after it, one before all time into the first. Clearing leaves
-nothing behind but a number in the heap, so the many deadlines that never come due (execution timeouts) cost no memory
-once their executions are gone.
+A timer never fires early, because it goes into the bucket that ends after its deadline. A negative deadline goes into
+the first bucket. Clearing leaves at most a number in the heap, so the many deadlines that are never reached, such as
+execution timeouts, use no memory after their executions end.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from node.coordinator.state.effects import TimerKey
 
 
 class TimerWheel:
-    """Deadlines as buckets of `granularity_s`: up to so much late."""
+    """Groups deadlines into buckets of `granularity_s`, so a timer may fire up to that much late."""
 
     def __init__(self, granularity_s: float = 0.01) -> None:
         self._granularity_s: Final = granularity_s
@@ -38,7 +38,7 @@ class TimerWheel:
             self._count += 1
 
     def clear(self, key: TimerKey, due: float) -> None:
-        """Forget a deadline that was set with this `due`; nothing if it has fired."""
+        """Cancel a timer that was set with this `due`. Does nothing if it has already fired."""
         number = int((due if due > 0.0 else 0.0) / self._granularity_s) + 1
         bucket = self._buckets.get(number)
         if bucket is None or key not in bucket:
@@ -52,7 +52,7 @@ class TimerWheel:
                 heapq.heapify(self._heap)
 
     def pop_due(self, now: float, *, count_max: int) -> list[TimerKey]:
-        """Deadlines that have passed, oldest bucket first, at most so many; the rest comes with the next call."""
+        """Remove and return up to `count_max` expired timers, oldest bucket first."""
         due: list[TimerKey] = []
         while self._heap and self._heap[0] * self._granularity_s <= now and len(due) < count_max:
             number = self._heap[0]
@@ -74,7 +74,7 @@ class TimerWheel:
         return due
 
     def next_due(self) -> float | None:
-        """When pop_due is next worth calling; None with no deadline."""
+        """Return the time at which the next bucket expires, or None if there are no timers."""
         while self._heap:
             number = self._heap[0]
             if number in self._buckets:

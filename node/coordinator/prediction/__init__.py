@@ -1,5 +1,5 @@
-"""How long something will take, and how likely it is to fail: quantiles of what was seen. Pure (ADR 0059).
+"""Predicts durations and failure rates from the quantiles of past executions (ADR 0059). This package does no I/O.
 
-`steps.py` tells of one attempt of a step. `left.py` tells the time that an execution has left, by the sample that
-`runs.py` makes of earlier ones. `shares.py` has Wilson's interval.
+Start with step_stats.py, which covers one attempt of a step. remaining_time.py estimates an execution's remaining time
+from the sample that run_sample.py takes of past ones. proportions.py has the Wilson interval.
 """

@@ -1,4 +1,4 @@
-"""A loop that is well under way goes on as fast as it has so far, give or take what earlier ones did."""
+"""Extrapolates a running loop's remaining time from its pace so far, with the variation seen in past loops."""
 
 from __future__ import annotations
 
@@ -11,8 +11,11 @@ _FACTOR_MAX: Final = math.log(10_000)
 
 
 class PastLoop(NamedTuple):
-    """A loop that has ended. `half_s`: until half of its items had, or 0. `scaled_s`: what it would have taken with as
-    many items as the one under way."""
+    """A finished loop.
+
+    `half_s` is the time until half of its items had ended, or 0 if unknown. `scaled_s` is its duration scaled to the
+    item count of the running loop.
+    """
 
     items: float
     took_s: float
@@ -21,17 +24,17 @@ class PastLoop(NamedTuple):
 
 
 def items_needed_for_pace(at_once: int) -> int:
-    """Items that must have ended before they tell a pace."""
+    """Return how many items must have ended before a loop's pace is meaningful."""
     return max(8, 2 * at_once)
 
 
 def remaining_by_pace(
     earlier: Sequence[PastLoop], *, for_s: float, items: int, done: int, at_once: int
 ) -> list[float | None]:
-    """For each earlier one, how long the rest takes if it strays as that one did; None where it does not tell."""
+    """Return the remaining time if the loop deviates as each past loop did, with None for those without data."""
     drift, swings = _deviations_from_halves(earlier) or (0.0, _deviations_from_totals(earlier))
     left = max(items - done, 1)
-    steady_s = for_s * max(left, (left + at_once) / 2) / done  # the last ones do not fill its slots
+    steady_s = for_s * max(left, (left + at_once) / 2) / done  # The last items do not fill all slots.
     chance = math.sqrt(1 / done + 1 / left)
     return [
         None if swing is None else steady_s * math.exp(min(drift + swing * chance, _FACTOR_MAX))
@@ -40,8 +43,11 @@ def remaining_by_pace(
 
 
 def _deviations_from_halves(earlier: Sequence[PastLoop]) -> tuple[float, Sequence[float | None]] | None:
-    """In logarithms: how much longer second halves usually take than first ones, and how far each strayed from that,
-    as one item's share of it. n items stray as much as the root of n."""
+    """Return the median log ratio of second-half to first-half duration, and each loop's deviation from it.
+
+    Deviations are normalized to one item, since that of n items grows with the square root of n. Returns None if too
+    few loops have a half time.
+    """
     ratios = [
         math.log((each.took_s - each.half_s) / each.half_s) if 0 < each.half_s < each.took_s else None
         for each in earlier
@@ -57,8 +63,11 @@ def _deviations_from_halves(earlier: Sequence[PastLoop]) -> tuple[float, Sequenc
 
 
 def _deviations_from_totals(earlier: Sequence[PastLoop]) -> Sequence[float | None]:
-    """Without halves, all that loops differ from each other is put down to their items, up to a deviation of an item's
-    whole time. That is too wide rather than too narrow."""
+    """Return each loop's per-item deviation from the total durations, for when half times are missing.
+
+    All variation between loops is attributed to their items, up to a standard deviation of one item's duration. This
+    errs on the side of a wide interval.
+    """
     usual_s = sorted(each.scaled_s for each in earlier)[len(earlier) // 2]
     swings = [
         math.log(each.scaled_s / usual_s) * math.sqrt(each.items) if each.scaled_s and usual_s else 0.0

@@ -1,4 +1,4 @@
-"""How large a share may be, given how many of how many were seen."""
+"""Confidence intervals for an observed proportion."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from typing import Final
 
 Z_95: Final = 1.959963984540054
 Z_90: Final = 1.6448536269514722
-"""Deviations on both sides of the mean that hold 95 and 90 of 100 of a normal distribution."""
+"""The z-scores of the two-sided 95% and 90% intervals of a normal distribution."""
 
 
 def wilson(count: float, of: float, z: float = Z_95, *, corrected: bool = False) -> tuple[float, float]:
-    """The score interval of a proportion (Newcombe 1998, method 3); `corrected` for continuity, method 4.
+    """Return the Wilson score interval (Newcombe 1998, method 3), or with continuity correction (method 4).
 
-    Releases are judged by it in `apply`: with the defaults it has to give the same bits in every version.
+    Canary analysis uses this in `apply`, so with the defaults it must give bit-identical results in every version.
     """
     if of == 0:
         return 0.0, 1.0

@@ -1,4 +1,4 @@
-"""Quantiles of values that do not all count the same."""
+"""Weighted quantiles."""
 
 from __future__ import annotations
 
@@ -6,24 +6,25 @@ from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 
 Weighted = tuple[float, float]
-"""A value, and how much it counts: more than 0."""
+"""A value and its weight, which must be positive."""
 
 
 def decay_weights(count: int, half_life: float) -> list[float]:
-    """Weights for so many, the newest first. One that is `half_life` places further back counts half."""
+    """Return `count` weights, newest first, that halve every `half_life` positions."""
     return [0.5 ** (place / half_life) for place in range(count)]
 
 
 def effective_sample_size(weights: Sequence[float]) -> float:
-    """How many values of equal weight would tell as much (Kish)."""
+    """Return Kish's effective sample size: the number of equally weighted values with the same information."""
     return sum(weights) ** 2 / sum(weight * weight for weight in weights) if weights else 0.0
 
 
 def quantiles(values: Iterable[Weighted], shares: Iterable[float]) -> list[float]:
-    """For each share, what the next value will be below so often. There must be a value.
+    """Return, for each share, the bound that the next value stays below with that probability. Needs at least one
+    value.
 
-    Of n equal weights the k-th stands at k / (n + 1), since the next one is as likely to fall into any of the n + 1
-    gaps. The usual (k - 1) / (n - 1) would make the 80 % range of 20 values hold 72 of 100.
+    The k-th of n equally weighted values is placed at k / (n + 1), because the next value is equally likely to fall
+    into any of the n + 1 gaps. With the usual (k - 1) / (n - 1), the 80% interval of 20 values would cover only 72%.
     """
     ordered = sorted(values)
     weights = [weight for _, weight in ordered]
@@ -38,7 +39,7 @@ def quantiles(values: Iterable[Weighted], shares: Iterable[float]) -> list[float
 
 
 def interpolate(xs: Sequence[float], ys: Sequence[float], x: float) -> float:
-    """On the line through these points, which is level beyond them. `xs` ascend; of equal ones the first counts."""
+    """Interpolate linearly, and clamp outside the points. `xs` must ascend, and the first of equal values is used."""
     at = bisect_left(xs, x)
     if at == 0 or at == len(xs):
         return ys[0] if at == 0 else ys[-1]

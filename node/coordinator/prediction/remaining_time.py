@@ -1,8 +1,10 @@
-"""The time that an execution under way has left: what earlier ones had left when they stood where it stands.
+"""Estimates a running execution's remaining time from what past executions had left at the same point.
 
-"Where it stands" is its open steps, how long these have been open, and what it has done. No graph is needed: branches,
-joins and repeats ahead are in the times of those that went on from there. An earlier visit of a step counts only if it
-lasted longer than this one has so far. That is what makes the range hold for whoever looks, at whichever moment.
+The point is defined by the open steps, how long they have been open, and the completed steps. The workflow graph is not
+needed, because the past times already include later branches, joins and retries.
+
+A past visit of a step counts only if it lasted longer than the current one has so far. This keeps the interval valid no
+matter when it is requested.
 """
 
 from __future__ import annotations
@@ -23,17 +25,21 @@ from node.coordinator.prediction.run_sample import PackedVisit, RunSample, runs_
 from node.coordinator.prediction.step_stats import size_class
 
 similar_runs_min: Final = 9
-"""Executions that stood at the same place. Of fewer, not even the shortest and the longest hold 80 of 100."""
+"""Minimum number of comparable executions. With fewer, even their full range is not an 80% interval."""
 open_steps_max: Final = 16
-"""Open steps of an execution that tell its end: those that take the most time."""
+"""Maximum number of open steps that an estimate uses. The most time-consuming ones are chosen."""
 _SHARES: Final = (0.1, 0.5, 0.9)
-_WITHIN: Final = 0.999999  # of a visit: its time is kept with seven digits, and the one before has ended
-_GOLDEN: Final = (math.sqrt(5) - 1) / 2  # its multiples spread evenly between 0 and 1
+# Keeps a time strictly inside its visit, whose duration is stored with only seven digits.
+_WITHIN: Final = 0.999999
+_GOLDEN: Final = (math.sqrt(5) - 1) / 2  # Its multiples modulo 1 are spread evenly.
 
 
 class OpenStep(NamedTuple):
-    """A step, as in `Visit`, that has had its turn `for_s` ago. Of a loop: `done` items have ended, and it runs
-    `at_once` at a time. `due_s`: it is known to end in so many seconds, as a timer is."""
+    """A step that was scheduled `for_s` ago and has not ended. See `TimedStepVisit`.
+
+    A loop has finished `done` items, and runs `at_once` at a time. `due_s` is the remaining time if that is known, as
+    for a timer.
+    """
 
     step: str
     for_s: float
@@ -44,8 +50,7 @@ class OpenStep(NamedTuple):
 
 
 class RemainingTime(NamedTuple):
-    """Seconds from now: 10 of 100 end before `low_s`, 50 before `median_s`, and 10 after `high_s`. It is told by
-    so many `runs`."""
+    """The 10th, 50th and 90th percentile of the remaining seconds, based on `runs` past executions."""
 
     low_s: float
     median_s: float
@@ -60,8 +65,11 @@ class _PastRun(Struct, gc=False):
 
 
 class _PastVisit(Struct, gc=False):
-    """An earlier visit of an open step. `left_s`: what it says is left of the open one. `to_end_s`: what its run had
-    left at the like moment, and `after_s` at its end. `apart`: classes between the two sizes."""
+    """A past visit of a step that is open now.
+
+    `left_s` is its prediction for the rest of the open step. `to_end_s` is the time that its run had left at the
+    corresponding point, and `after_s` the time left when the visit ended. `apart` is the difference in size classes.
+    """
 
     run: int
     left_s: float
@@ -71,7 +79,7 @@ class _PastVisit(Struct, gc=False):
 
 
 class _Estimate(Struct, gc=False):
-    """What one moment of an earlier run says is left. `unlike`: in how many things it differs."""
+    """The remaining time that one point of a past run predicts. `unlike` counts its differences from the present."""
 
     unlike: int
     run: int
@@ -81,10 +89,10 @@ class _Estimate(Struct, gc=False):
 def time_left(
     runs: RunSample, age_s: float, open: Sequence[OpenStep] = (), done: Sequence[str] | None = None
 ) -> RemainingTime | None:
-    """`age_s`: since it was accepted. `done`: the steps that have ended, each as often as it has; None if unknown.
+    """Estimate the remaining time of an execution that was accepted `age_s` ago.
 
-    None where next to nothing is known: of too few executions, in a step that hardly any took, and later than nearly
-    all were.
+    `done` lists the completed steps, once per completion, or is None if unknown. Returns None if there are too few past
+    executions, if hardly any ran an open step, or if this one has outlasted nearly all of them.
     """
     places = {step: place for place, step in enumerate(runs.steps)}
     if not runs.is_cut and any(each.step not in places for each in open):
@@ -111,7 +119,7 @@ def time_left(
 
 
 def _from_nearest(pasts: Sequence[_PastRun], estimates: list[_Estimate]) -> RemainingTime | None:
-    """Of those that differ in nothing; while these are few, also of those that differ in one thing, and so on."""
+    """Compute the percentiles from the most similar runs, adding less similar ones until there are enough."""
     values: list[tuple[float, float]] = []
     weights: dict[int, float] = {}
     unlike = attrgetter("unlike")
@@ -128,7 +136,7 @@ def _from_nearest(pasts: Sequence[_PastRun], estimates: list[_Estimate]) -> Rema
 
 
 class _CompletedSteps:
-    """What the execution has done, by the places of its steps, to be held against moments of earlier runs."""
+    """The execution's completed steps, counted by step index, for comparison with past runs."""
 
     def __init__(self, counts: Counter[int] | None) -> None:
         self.counts = None if counts is None else dict(counts)
@@ -136,7 +144,7 @@ class _CompletedSteps:
         self._courses: dict[int, list[int]] = {}
 
     def distance(self, run: int, visits: Sequence[PackedVisit], to_end_s: float) -> int:
-        """Visits that one had ended and the other had not, when that run had so much left."""
+        """Count the visits that only one of the two had completed, when the past run had `to_end_s` left."""
         if self.counts is None:
             return 0
         if run not in self._courses:
@@ -157,10 +165,11 @@ def _by_age(pasts: Sequence[_PastRun], age_s: float, completed: _CompletedSteps)
 def _by_steps(
     pasts: Sequence[_PastRun], stays: dict[int, list[_PastVisit]], completed: _CompletedSteps
 ) -> Iterator[_Estimate]:
-    """The time until the last open step ends, and what followed then.
+    """Yield estimates: the time until the last open step ends, plus the time that the past run needed after that.
 
-    The step that the fewest runs were in for so long chooses the runs. Few of these had just the same steps open beside
-    it. One that had ended there borrows its time from another run, and one that is done here is not waited for.
+    The open step with the fewest comparable visits selects the runs. Few of those had exactly the same other steps
+    open. A step that had already ended in the past run borrows its time from another run, and a step that is complete
+    now is not waited for.
     """
     lead, *beside = sorted(stays, key=lambda place: sum(pasts[stay.run].weight for stay in stays[place]))
     others = [_VisitSampler(place, stays[place], pasts) for place in beside]
@@ -176,19 +185,20 @@ def _by_steps(
         if run != last_run:
             last_run, rivals = run, [visit for visit in visits if visit[0] in ended]
         for _, took_s, rival_after_s, _, _ in rivals:
-            if rival_after_s < after_s and rival_after_s + took_s * 0.999 > stay.after_s:  # it ran beside it
+            # The two ran concurrently.
+            if rival_after_s < after_s and rival_after_s + took_s * 0.999 > stay.after_s:
                 after_s = rival_after_s
         yield _Estimate(unlike, run, left_s + after_s)
 
 
 class _VisitSampler:
-    """The stays of one step, by their runs, and by turns in proportion to their weights."""
+    """The past visits of one step, for lookup by run and for deterministic weighted sampling."""
 
     def __init__(self, place: int, stays: list[_PastVisit], pasts: Sequence[_PastRun]) -> None:
         self.by_run = {stay.run: stay for stay in stays}
         self._stays = stays
         self._upto = list(accumulate(pasts[stay.run].weight for stay in stays))
-        self._stride = math.sqrt(place + _GOLDEN)  # another for each step: theirs are not long together
+        self._stride = math.sqrt(place + _GOLDEN)  # Differs per step, so that their samples are uncorrelated.
 
     def sample(self, turn: int) -> _PastVisit:
         return self._stays[bisect_left(self._upto, (turn + 1) * self._stride % 1 * self._upto[-1])]
@@ -197,7 +207,7 @@ class _VisitSampler:
 def _comparable_visits(
     open: OpenStep, growth: float, visits: Sequence[tuple[int, PackedVisit]], pasts: Sequence[_PastRun]
 ) -> list[_PastVisit]:
-    """Empty where next to nothing is known."""
+    """Return the past visits that predict the open step, or none if there is too little data."""
     if len(visits) < similar_runs_min:
         return []
     open = open._replace(for_s=max(open.for_s, 0.0), size=max(open.size, 0))
@@ -206,7 +216,7 @@ def _comparable_visits(
     if not lefts_s:
         return []
     if len(lefts_s) - lefts_s.count(None) < similar_runs_min:
-        # Nothing tells how long it will go on. Before a wait of days, some seconds more do not matter.
+        # The step's remaining time is unknown. Guess only if it is negligible, like seconds before a wait of days.
         if for_s * 20 > quantiles([(visit[2], pasts[run].weight) for run, visit in visits], [0.1])[0]:
             return []
         lefts_s = [for_s] * len(visits)
@@ -226,7 +236,10 @@ def _comparable_visits(
 def _remaining_times_s(
     open: OpenStep, growth: float, visits: Sequence[PackedVisit]
 ) -> Sequence[float | None]:
-    """What each visit says is left of the open step; None of one that was over sooner. Empty: none is like it."""
+    """Return the open step's remaining time according to each visit, with None for those that ended sooner.
+
+    The result is empty if no visit is comparable.
+    """
     _, for_s, size, done, at_once, due_s = open
     if due_s is not None:
         return [max(due_s, 0.0)] * len(visits)
@@ -240,8 +253,8 @@ def _remaining_times_s(
         ]
         return remaining_by_pace(earlier, for_s=for_s, items=size, done=done, at_once=at_once)
     if not growth and size > 4 * max(visit[3] for visit in visits) > 0:
-        return []  # far bigger than any, and nothing says what that costs
-    # A loop that has no pace yet is like those that had none at its age.
+        return []  # Far larger than any past size, with no known growth rate.
+    # A loop without a measurable pace is compared with those that had none at the same age.
     part = (
         min((items_needed_for_pace(at_once) + at_once / 2) / size, 1.0) if done is not None and size else 1.0
     )

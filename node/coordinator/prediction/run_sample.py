@@ -1,4 +1,4 @@
-"""The courses that executions of a workflow took: a sample that is small enough for the leader to hold."""
+"""Samples the timelines of a workflow's past executions, compactly enough for the leader to hold in memory."""
 
 from __future__ import annotations
 
@@ -15,26 +15,28 @@ from node.coordinator.prediction.quantiles import decay_weights
 
 runs_min: Final = 20
 runs_read_max: Final = 2000
-"""The last so many executions tell how long one of that workflow will take."""
+"""The number of most recent executions from which the sample is drawn."""
 runs_max: Final = 400
-"""Of these, so many are kept: the long ones and those that took rare steps rather than others."""
+"""Maximum number of executions in the sample. Long ones and those with rare steps are preferred."""
 visits_max: Final = 4000
-"""Steps of all executions that are kept. Of a workflow with many steps, fewer executions are."""
+"""Maximum number of step visits in the sample. A workflow with many steps therefore has fewer executions in it."""
 sampled_steps_max: Final = 100
-"""Steps of a workflow whose course is kept: those that take the most time. While only others are open, the age of an
-execution and what it has done tell its end."""
-HALF_LIFE: Final = 500
-"""An execution counts half as much as the one that is so many newer."""
+"""Maximum number of distinct steps in the sample. The most time-consuming ones are chosen.
 
-_RUN: Final = struct.Struct("<ddH")  # weight, duration, and how many of the following visits are its
-_VISIT: Final = struct.Struct("<Hfdff")  # see Kept
+While only other steps are open, the estimate uses the execution's age and its completed steps.
+"""
+HALF_LIFE: Final = 500
+"""The number of newer executions after which an execution's weight is halved."""
+
+_RUN: Final = struct.Struct("<ddH")  # weight, duration, number of visits
+_VISIT: Final = struct.Struct("<Hfdff")  # See `PackedVisit`.
 
 
 class TimedStepVisit(NamedTuple):
-    """A step from its turn to its end, with all its attempts and waits, in seconds since the execution was accepted.
+    """One step from scheduling to its end, with all attempts and waits. Times count from the execution's acceptance.
 
-    A loop is one visit, and the steps in it are none. `size`: the items of a loop, or the bytes given to another step;
-    0 if unknown. `half_s`: when half of a loop's items had ended; 0 if unknown.
+    A whole loop is one visit, and its inner steps have none. `size` is a loop's item count, or another step's input
+    bytes. `half_s` is when half of a loop's items had ended. Both are 0 if unknown.
     """
 
     step: str
@@ -45,20 +47,22 @@ class TimedStepVisit(NamedTuple):
 
 
 class FinishedRun(NamedTuple):
-    """An execution that has ended by itself, well or not."""
+    """An execution that completed or failed without being stopped."""
 
     duration_s: float
     visits: Sequence[TimedStepVisit]
 
 
 PackedVisit = tuple[int, float, float, float, float]
-"""A visit: the place of its step, how long it took, how long the run went on after it, its size, and how long the first
-half of its items took."""
+"""A stored visit: (step index, duration, the run's time after it, size, duration of the first half of its items)."""
 
 
 class RunSample(Struct, frozen=True, array_like=True):
-    """Packed, so that it is a few objects and at most 100 KB beside the names. `growth`: each of `steps` takes its size
-    to this power as long. `is_cut`: more steps were seen than these."""
+    """A sample of runs, packed into a few objects of at most 100 KB plus the step names.
+
+    The duration of each of `steps` is proportional to its size to the power of its `growth`. `is_cut` means that some
+    steps were omitted.
+    """
 
     runs: bytes = b""
     visits: bytes = b""
@@ -67,14 +71,14 @@ class RunSample(Struct, frozen=True, array_like=True):
     is_cut: bool = False
 
     def each(self) -> Iterator[tuple[float, float, list[PackedVisit]]]:
-        """Of each run: its weight, its duration, and its visits in the order of their ends."""
+        """Yield each run's weight, duration and visits. The visits are ordered by their end."""
         visits = _VISIT.iter_unpack(self.visits)
         for weight, duration_s, count in _RUN.iter_unpack(self.runs):
             yield weight, duration_s, list(islice(visits, count))
 
 
 def sample_runs(ended: Iterable[FinishedRun]) -> RunSample:
-    """The newest first."""
+    """Build a sample from ended executions, which must be given newest first."""
     runs = [_normalize(run) for run in islice(ended, runs_read_max) if 0 <= run.duration_s < math.inf]
     if len(runs) < runs_min:
         return RunSample()
@@ -103,7 +107,7 @@ def sample_runs(ended: Iterable[FinishedRun]) -> RunSample:
 
 
 def _normalize(run: FinishedRun) -> FinishedRun:
-    """Its visits in the order of their ends, and within its own time: the clocks of two leaders may differ."""
+    """Sort the visits by their end, and clamp them to the run's duration, since the clocks of leaders may differ."""
     visits = []
     for step, began_s, ended_s, size, half_s in run.visits:
         if math.isfinite(began_s + ended_s + half_s):
@@ -113,7 +117,7 @@ def _normalize(run: FinishedRun) -> FinishedRun:
 
 
 def _growth(visits: Sequence[TimedStepVisit]) -> float:
-    """The slope of the logarithm of time over that of size; 0 unless it is three times its standard error."""
+    """Return the log-log slope of duration over size, or 0 unless it exceeds three standard errors."""
     points = [
         (math.log(visit.size), math.log(visit.ended_s - visit.began_s))
         for visit in visits
@@ -123,7 +127,7 @@ def _growth(visits: Sequence[TimedStepVisit]) -> float:
         return 0.0
     mean_x, mean_y = (sum(values) / len(points) for values in zip(*points, strict=True))
     spread = sum((x - mean_x) ** 2 for x, _ in points)
-    if spread < 0.01 * len(points):  # sizes within a tenth of each other tell nothing of others
+    if spread < 0.01 * len(points):  # Sizes within 10% of each other say nothing about other sizes.
         return 0.0
     slope = sum((x - mean_x) * (y - mean_y) for x, y in points) / spread
     rest = sum((y - mean_y - slope * (x - mean_x)) ** 2 for x, y in points)
@@ -131,10 +135,10 @@ def _growth(visits: Sequence[TimedStepVisit]) -> float:
 
 
 def _sample(runs: Sequence[FinishedRun]) -> list[tuple[FinishedRun, float]]:
-    """Each with a weight that makes up for those that are left out.
+    """Choose runs, favouring long and rare ones, and weight each to compensate for those that are omitted.
 
-    Whoever looks at an execution under way mostly meets a long one: if 2 of 100 wait for a person for days, these are
-    nearly all that can be seen, and a plain sample would have eight of them.
+    An execution that is observed while running is usually a long one. If 2% wait days for a person, they are nearly all
+    that users see running, yet a uniform sample would hold only eight of them.
     """
     weights = decay_weights(len(runs), HALF_LIFE)
     taken = Counter(visit.step for run in runs for visit in run.visits)
@@ -149,7 +153,7 @@ def _sample(runs: Sequence[FinishedRun]) -> list[tuple[FinishedRun, float]]:
     count = min(runs_max, len(runs))
     while True:
         chances, sample, due = _inclusion_probabilities(claims, count), [], 0.5
-        for at in order:  # at even steps through all durations, which leaves less to chance than drawing
+        for at in order:  # Systematic sampling by duration has less variance than random draws.
             due += chances[at]
             if due >= 1:
                 due -= 1
@@ -161,7 +165,7 @@ def _sample(runs: Sequence[FinishedRun]) -> list[tuple[FinishedRun, float]]:
 
 
 def _inclusion_probabilities(claims: Sequence[float], count: int) -> list[float]:
-    """In proportion to the claims, but at most 1, and `count` together."""
+    """Return probabilities that are proportional to the claims, are capped at 1, and sum to `count`."""
     whole, left = sum(claims), count
     for claim in sorted(claims, reverse=True):
         if claim * left < whole:

@@ -1,7 +1,7 @@
-"""How long an attempt of a step takes, and how likely it is to fail.
+"""Estimates the duration and the failure probability of an attempt of a step.
 
-Both are told by the last attempts of that step with an input of about that size; while these are few, by those of
-the step; then by those of its type.
+Both come from the step's recent attempts with a similar input size. If there are too few, all of the step's attempts
+are used, and then those of its step type.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from node.coordinator.prediction.quantiles import decay_weights, effective_sampl
 
 attempts_min: Final = 20
 attempts_max: Final = 500
-"""The last so many attempts tell of a step, of one of its classes of input size, or of a type."""
+"""The number of most recent attempts that are used per step, input size class or step type."""
 groups_max: Final = 500
-"""Types, steps and classes of one workflow that have times. Beyond it, classes are left out first, then rare steps."""
+"""Maximum number of types, steps and size classes per workflow. Size classes are dropped first, then rare steps."""
 HALF_LIFE: Final = 100
-"""An attempt counts half as much as the one that is so many newer."""
+"""The number of newer attempts after which an attempt's weight is halved."""
 SHARES: Final = (0.0, 0.01, 0.05, 0.1, 0.25, 0.5, 0.75, 0.8, 0.9, 0.95, 0.98, 0.99, 1.0)
 
 Basis = Literal["size", "step", "type"]
@@ -29,7 +29,9 @@ _Statistic = TypeVar("_Statistic")
 
 
 class AttemptSample(NamedTuple):
-    """One that has ended by itself. Without a `step` it tells of its type alone, as one of another workflow does."""
+    """An attempt that ended without being stopped. Without a `step`, as from another workflow, only its
+    type counts.
+    """
 
     step: str
     type: str
@@ -39,7 +41,7 @@ class AttemptSample(NamedTuple):
 
 
 class DurationQuantiles(Struct, frozen=True, array_like=True):
-    """Of `count` attempts that completed. `at_shares_s` has the quantile for each of `SHARES`."""
+    """The durations of `count` completed attempts. `at_shares_s` has the quantile for each of `SHARES`."""
 
     basis: Basis
     count: int
@@ -47,16 +49,16 @@ class DurationQuantiles(Struct, frozen=True, array_like=True):
     at_shares_s: tuple[float, ...]
 
     def quantile_s(self, share: float) -> float:
-        """So many of the next attempts will take at most so long."""
+        """Return the duration within which this share of future attempts is expected to end."""
         return interpolate(SHARES, self.at_shares_s, share)
 
     def longer_than(self, open_s: float) -> float:
-        """The share of attempts that took less. 0.99 takes 99 of them: 20 cannot tell of one in a hundred."""
+        """Return the share of attempts that took less time. The sample size caps it: 0.99 needs 99 attempts."""
         return min(interpolate(self.at_shares_s, SHARES, open_s), self.count / (self.count + 1))
 
 
 class FailureRate(Struct, frozen=True, array_like=True):
-    """`share` of `count` attempts failed. The probability is between `low` and `high` in 90 of 100 cases."""
+    """The failed `share` of `count` attempts, with a 90% confidence interval from `low` to `high`."""
 
     basis: Basis
     count: int
@@ -66,25 +68,25 @@ class FailureRate(Struct, frozen=True, array_like=True):
 
 
 class AttemptGroupStats(Struct, frozen=True, array_like=True):
-    """Of one group. No `times`: too few of its attempts completed."""
+    """The statistics of one group of attempts. `times` is None if too few of them completed."""
 
     times: DurationQuantiles | None
     failure: FailureRate
 
 
 class StepStatistics(Struct, frozen=True, array_like=True):
-    """What is known of the steps of one workflow. `by_size`: by step, then by `size_class`."""
+    """The statistics of one workflow's steps. `by_size` is keyed by step and then by `size_class`."""
 
     by_size: dict[str, dict[int, AttemptGroupStats]] = {}
     by_step: dict[str, AttemptGroupStats] = {}
     by_type: dict[str, AttemptGroupStats] = {}
 
     def times(self, step: str, type: str = "", bytes_in: int | None = None) -> DurationQuantiles | None:
-        """None where next to nothing is known."""
+        """Return the most specific durations available, or None if there is too little data."""
         return self._first(step, type, bytes_in, lambda seen: seen.times)
 
     def failure(self, step: str, type: str = "", bytes_in: int | None = None) -> FailureRate | None:
-        """Of one attempt. None where next to nothing is known."""
+        """Return the most specific failure rate per attempt, or None if there is too little data."""
         return self._first(step, type, bytes_in, lambda seen: seen.failure)
 
     def _first(
@@ -102,12 +104,12 @@ class StepStatistics(Struct, frozen=True, array_like=True):
 
 
 def size_class(size: int) -> int:
-    """Each has sizes up to twice those of the one before."""
+    """Return the power-of-two bucket of a size."""
     return max(size, 0).bit_length()
 
 
 def compute_step_statistics(attempts: Iterable[AttemptSample]) -> StepStatistics:
-    """The newest first."""
+    """Compute the statistics from attempts, which must be given newest first."""
     groups: dict[tuple[Basis, str, int], list[AttemptSample]] = {}
     for attempt in attempts:
         if not 0 <= attempt.took_s < math.inf:
@@ -133,7 +135,7 @@ def compute_step_statistics(attempts: Iterable[AttemptSample]) -> StepStatistics
 
 
 def times_of(took_s: Sequence[float], basis: Basis = "step") -> DurationQuantiles | None:
-    """The newest first. None of too few."""
+    """Summarize durations that are given newest first, or return None if there are too few."""
     took_s = took_s[:attempts_max]
     if len(took_s) < attempts_min:
         return None

@@ -1,11 +1,14 @@
-"""Any moment of an execution, computed from its recording (docs/adr/0054-record-and-compute.md).
+"""Time travel: computes an execution's state at any event from its recording.
 
-`source.py` is what that takes; `player.py` applies its moves again, by the run rule itself; `timeline.py` does so once
-from the first to the last, holds the stored history against it, and finds its way back to any event.
-`forking/` makes a new execution of any of them.
-`booking.py` gives each result and round its event, in a `ledger.py`; `sight.py` is what a step sees there, with
-`shared.py`. `moment.py` shows an event (`standing.py`, `long_views.py`, `changes.py`, `step_values.py`), and
-`evaluating.py` an expression at it; `answers.py` is what they give.
-`jobs.py` is what may be asked of that, and `process/` where it is answered.
-`origins/` says where a value came from.
+A recording is a sequence of moves, the inputs that changed the execution. A turn is one move as it was played back. See
+docs/adr/0054-record-and-compute.md, and start with `timeline.py`.
+
+- `source.py` holds the input data, and `player.py` re-applies its moves with the engine's run rule.
+- `timeline.py` plays all moves, verifies them against the history, and can return to any event.
+- `ledger_builder.py` indexes results and rounds by event, in the structures of `ledger.py`.
+- `inspector.py` and `shared_state.py` provide the values that a step sees at an event.
+- `state_at_event.py` combines `status_at_event.py`, `incremental_views.py`, `changes.py` and `step_values.py`.
+- `evaluation.py` evaluates expressions. `responses.py` holds the response types.
+- `jobs.py` defines the job interface, and `process/` runs jobs in subprocesses.
+- `forks/` creates a new execution from any event. `lineage/` traces where a value came from.
 """

@@ -1,4 +1,4 @@
-"""What an event has changed, field by field, each under the expression that gives it. Pure."""
+"""Lists the fields that an event changed, each named by the expression that reads it. Pure."""
 
 from __future__ import annotations
 
@@ -18,24 +18,27 @@ from node.values.references import find_references
 
 CHANGED_MAX: Final = 50
 COMPARED_BYTES_MAX: Final = 1024 * 1024
-"""A bigger value is not opened for this: it is named as a whole."""
+"""A larger value is not decoded for comparison. It is reported as changed as a whole."""
 _DEPTH_MAX: Final = 8
 _ROUNDS_BACK_MAX: Final = 100
-"""So far back a round is looked for to compare with: rounds run side by side, and in some a step is skipped."""
+"""How many earlier rounds are searched for a value to compare with.
+
+The previous round may have none, because rounds run concurrently and some skip the step.
+"""
 _RESULTS_MAX: Final = 1000
-"""Of one event: of a loop that is summed up there are thousands."""
+"""The most results compared for one event. A summarized loop can have thousands."""
 
 _NAME: Final = re.compile(r"[A-Za-z_$][A-Za-z0-9_$]*")
 _NONE: Final = object()
 
 
 def field_name(of: str, field: str) -> str:
-    """`node.basket`, `node["my-step"]`."""
+    """Return the expression that reads a field, such as `node.basket` or `node["my-step"]`."""
     return f"{of}.{field}" if _NAME.fullmatch(field) else f"{of}[{json.dumps(field, ensure_ascii=False)}]"
 
 
 def changes_at(inspector: ExecutionInspector, seq: int) -> tuple[list[ValueChange], bool]:
-    """Since the event before, and whether there is more."""
+    """Return the changes since the previous event, and whether the list is truncated."""
     found = list(islice(_changes(inspector, seq), CHANGED_MAX + 1))
     return found[:CHANGED_MAX], len(found) > CHANGED_MAX or len(
         inspector.ledger.results_by_event.get(seq, ())
@@ -76,7 +79,7 @@ def _changes(inspector: ExecutionInspector, seq: int) -> Iterator[ValueChange]:
 def _item_and_input_changes(
     inspector: ExecutionInspector, position: ExecutionPosition
 ) -> Iterator[ValueChange]:
-    """The item of a round that begins, and an input that is edited."""
+    """Yield the changes for the item of a starting round and for an edited input."""
     seq, round = position.seq, position.round
     if round is not None and round.began == seq and round.item is not None:
         other = next((each for each in _rounds_before(inspector, round, seq) if each.item is not None), None)
@@ -132,5 +135,6 @@ def _differences(name: str, before: Value, after: Value, depth: int) -> Iterator
         for index in range(max(len(before), len(after))):
             old, new = [each[index] if index < len(each) else _NONE for each in (before, after)]
             yield from _differences(f"{name}[{index}]", old, new, depth - 1)
-    elif before is _NONE or after is _NONE or codec.encode(before) != codec.encode(after):  # true is not 1
+    elif before is _NONE or after is _NONE or codec.encode(before) != codec.encode(after):
+        # true must differ from 1
         yield name, before, after

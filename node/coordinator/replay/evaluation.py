@@ -1,4 +1,4 @@
-"""An expression at a moment of an execution: its value then, and the first event at which it holds. Pure."""
+"""Evaluates an expression at an event, or finds the first event at which it is true. Pure."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ _PROBLEM_CHARS_MAX: Final = 500
 
 
 class EvaluateJob(RecordingJob[EvaluationResult], frozen=True, tag="Evaluate"):
-    """After event `at`, or the last; in the round and for the step of that event, unless others are given."""
+    """Evaluates an expression after event `at` (default: the last event).
+
+    `path` and `step` default to the round and step of that event.
+    """
 
     expression: str
     at: int | None = None
@@ -45,8 +48,11 @@ class EvaluateJob(RecordingJob[EvaluationResult], frozen=True, tag="Evaluate"):
 
 
 class FindFirstEventJob(RecordingJob[EvaluationResult], frozen=True, tag="FindFirst"):
-    """From event `at` on. Where a name has no value, or the expression none, it does not hold. What the rounds of a
-    loop that is summed up have done is looked at with the next event."""
+    """Finds the first event, starting from `at`, at which a condition is true.
+
+    The condition is false wherever it, or a name in it, has no value. The rounds of a summarized loop are checked at
+    the next event.
+    """
 
     expression: str
     at: int | None = None
@@ -96,14 +102,15 @@ class FindFirstEventJob(RecordingJob[EvaluationResult], frozen=True, tag="FindFi
                 continue
             for round, result in inspector.ledger.results_by_event.get(seq, ()):
                 if round is not None and round.path != inspector.timeline.events[seq - 1].path:
-                    yield ExecutionPosition(seq, round, self.step or result.step)  # no event is of this round
+                    # this round has no event of its own
+                    yield ExecutionPosition(seq, round, self.step or result.step)
             path = None if self.step is None else inspector.timeline.events[seq - 1].path
             if (position := inspector.find(seq, path, self.step)) is not None:
                 yield position
 
 
 def compile_request_expression(text: str) -> CompiledExpression:
-    """An expression of a request. Raises ExpressionInvalid."""
+    """Compile an expression from a request. Raises `ExpressionInvalid`."""
     try:
         expression = compile_expression(text)
     except ExpressionError as error:
@@ -115,7 +122,7 @@ def compile_request_expression(text: str) -> CompiledExpression:
 
 
 def evaluate_in_scope(expression: CompiledExpression, scope: ExpressionScope) -> Value:
-    """Raises ExpressionInvalid."""
+    """Evaluate the expression. Raises `ExpressionInvalid`."""
     try:
         return expression.evaluate(scope)
     except ExpressionError as error:
@@ -125,7 +132,10 @@ def evaluate_in_scope(expression: CompiledExpression, scope: ExpressionScope) ->
 def evaluate_at(
     inspector: ExecutionInspector, position: ExecutionPosition, expression: CompiledExpression
 ) -> Value:
-    """As `value_of`; of a step without a result the error says why it has none there."""
+    """Evaluate the expression at a position.
+
+    Raises `ExpressionInvalid`. If a referenced step has no result there, the message explains why.
+    """
     loops = inspector.loops(position.seq)
     try:
         return expression.evaluate(inspector.scope(position, expression))
@@ -147,7 +157,7 @@ def _no_result(step: str) -> str:
 
 
 def _rank(error: ExpressionError) -> int:
-    """That a step has not run yet tells least."""
+    """Rank an error by how informative it is. A step that has not run yet ranks lowest."""
     return 2 if not isinstance(error, MissingValue) else 0 if " has no result" in error.reason else 1
 
 
@@ -165,7 +175,7 @@ def _check_steps(expression: CompiledExpression, known: set[str]) -> None:
 
 
 def _step_ids_by_plan(inspector: ExecutionInspector) -> Iterator[tuple[str, ...]]:
-    """The steps of each definition that the execution has had."""
+    """Return the step IDs of each definition that the execution has used."""
     plans = {turn.base.definition.plan.hash: turn.base.definition.plan for turn in inspector.timeline.turns}
     return (plan.step_ids for plan in plans.values())
 
@@ -173,7 +183,7 @@ def _step_ids_by_plan(inspector: ExecutionInspector) -> Iterator[tuple[str, ...]
 def _dependency_key(
     expression: CompiledExpression, inspector: ExecutionInspector, position: ExecutionPosition
 ) -> Hashable:
-    """Equal for two places at which the expression reads the same; nothing is opened for it."""
+    """Return a key that is equal for positions where the expression reads the same values. Decrypts nothing."""
     names = expression.names
     read: list[Hashable] = [inspector.base(position.seq).record.plan]
     read += [inspector.encoded(position, step) for step in expression.nodes]

@@ -1,7 +1,7 @@
-"""The view of an execution with many rounds, without reading its whole journal at each event. Pure.
+"""Builds the view of an execution with many rounds without reading its whole journal at each event. Pure.
 
-How the steps of a round stand is told by the entries of its path and by those of the root. So of the beginning of a
-journal the views are kept, and only the rounds that have gone on since are read again.
+The step statuses of a round depend only on the entries of its own path and of the root scope. The view of a journal
+prefix is therefore cached, and only rounds that have progressed since are read again.
 """
 
 from __future__ import annotations
@@ -27,25 +27,25 @@ from node.coordinator.state.state import Execution, scopes_of
 from node.language.messages import ControlPlan
 
 PREFIX_INTERVAL: Final = 256
-"""Beginnings end at multiples of this: someone who steps on has the whole journal read once in so many entries."""
+"""Prefixes end at multiples of this length, so stepping forward reads the whole journal once per interval."""
 
 
 class _JournalPrefix(NamedTuple):
     length: int
     plan: ControlPlan
     view: ExecutionView
-    by_path: dict[Path, list[int]]  # places of its entries
+    by_path: dict[Path, list[int]]  # indexes of each path's entries
 
 
 _prefixes: Final[WeakKeyDictionary[Timeline, _JournalPrefix]] = WeakKeyDictionary()
-"""The one that was last asked for."""
+"""The most recently used prefix of each timeline."""
 
 
 def view_with_steps(timeline: Timeline, x: Execution, plan: ControlPlan) -> ExecutionView:
-    """As `view_of`, of a state of this timeline. The last entry of its journal may be cut short."""
+    """Return what `view_of` would for a state of this timeline. The last journal entry may be truncated."""
     count = (len(x.journal) - 1) // PREFIX_INTERVAL * PREFIX_INTERVAL
     rest = x.journal[count:]
-    if count <= 0 or x.status or any(map(_is_retry, rest)):  # an end and a retry tell of all rounds
+    if count <= 0 or x.status or any(map(_is_retry, rest)):  # an end or a retry affects all rounds
         return view_of(x, plan, nobody_runs, steps=True)
     prefix = _prefixes.get(timeline)
     if prefix is None or prefix.length != count or prefix.plan is not plan:
@@ -58,7 +58,7 @@ def view_with_steps(timeline: Timeline, x: Execution, plan: ControlPlan) -> Exec
     steps.sort(key=lambda step: (numbers[step.id], step.path))
     used = prefix.view.usage, view_of(replace(x, journal=rest), plan, nobody_runs, steps=True).usage
     usage = sum_usages(filter(None, used))
-    if region_wait_in(usage):  # its path goes through both parts
+    if region_wait_in(usage):  # the critical path spans both parts
         usage = with_region_wait(usage, total_region_wait_us(x, plan) or 0)
     return replace(view, steps=steps, usage=usage)
 

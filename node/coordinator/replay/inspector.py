@@ -1,7 +1,8 @@
-"""What a step at some place of an execution sees at some event. Pure.
+"""Provides the values that a step sees at a given event and round of an execution. Pure.
 
-Its names are made by the code that makes them for a runner (`scope_of`, `StepPlan.inputs_of`), at level 1 too. There
-are no secrets and no links, and `now()` is the time of the event. A value is opened when it is read, and not before.
+Names are built by the same code that a runner uses (`scope_of`, `StepPlan.inputs_of`), including in language version 1.
+Secrets and signed links are unavailable, and `now()` is the time of the event. Values are decrypted only when they are
+read.
 """
 
 from __future__ import annotations
@@ -44,18 +45,23 @@ _EXECUTION_NAMES: Final = frozenset({"inputs", "execution"})
 _ITEM_KEY: Final = codec.encode("item")
 
 SHOWN_PARTS_MAX: Final = 200_000
-"""Fields, elements and thousands of characters of a value that is put together for an answer. The node has to write
-each as JSON, beside all else that it does: millions would hold it up for seconds."""
+"""The size limit of a value assembled for a response, in fields, elements and thousands of characters.
+
+The node serializes each part to JSON alongside its other work, so millions would stall it for seconds.
+"""
 SHOWN_BYTES_MAX: Final = 8 * 1024 * 1024
-"""Of all those of one moment: as much as any answer has of big values."""
+"""The total size of the assembled values for one event. It equals the limit on large values in any response."""
 TOO_BIG: Final = "[too big to be shown here]"
-"""Stands for one beyond these, and is among the masks."""
+"""The placeholder for a value that exceeds these limits. It is reported as a mask."""
 _FIELDS_MAX: Final = 1000
-_SMALL_BYTES: Final = 256  # such a value is shown whatever came before it
+_SMALL_BYTES: Final = 256  # values this small are exempt from the total
 
 
 class ExecutionPosition(NamedTuple):
-    """After event `seq`, in a round or at the root. With `run`: as the step saw things when it began there."""
+    """A position after event `seq`, in a round or in the root scope.
+
+    If `run` is set, values are those that the step saw when that run started.
+    """
 
     seq: int
     round: LoopRound | None
@@ -64,12 +70,12 @@ class ExecutionPosition(NamedTuple):
 
     @property
     def path(self) -> Path:
-        """Of its round."""
+        """The path of the position's round."""
         return () if self.round is None else self.round.path
 
 
 class _DefinitionInfo(NamedTuple):
-    """What one definition says. `plan` is None, and `steps` empty, where it is not kept any more."""
+    """Lookup tables for one definition. If it is no longer stored, `plan` is None and `steps` is empty."""
 
     loops: dict[str, str]
     plan: Plan | None
@@ -77,25 +83,27 @@ class _DefinitionInfo(NamedTuple):
 
 
 class ExecutionInspector:
-    """Of one execution, for one job: it keeps what it has opened."""
+    """Reads the values of one execution. It caches decrypted values, so it must serve only one job."""
 
     def __init__(self, reader: RecordingReader, id: str) -> None:
-        """Raises what `Reading.timeline` does."""
+        """Load the execution's timeline. Raises the errors of `RecordingReader.timeline`."""
         self.reader = reader
         self.timeline = reader.timeline(id)
         self.ledger = ledger_of(self.timeline)
         self._decrypted: dict[bytes, Value] = {}
         self._definitions: dict[bytes, _DefinitionInfo] = {}
         self._initial_states: dict[bytes, RunState] = {}
-        self._shared: tuple[RunState, SharedStateView] | None = (
-            None  # the last one asked for, and what it began as
-        )
+        # the initial state and the most recently requested state
+        self._shared: tuple[RunState, SharedStateView] | None = None
         self._shown_bytes = 0
 
-    # ---- places
+    # ---- positions
 
     def resolve_event(self, at: int | None) -> int:
-        """An event that can be shown; None: the last such. Raises NoSuchEvent, NotRecorded."""
+        """Return `at` if that event can be shown, or the last such event for None.
+
+        Raises `NoSuchEvent` or `NotRecorded`.
+        """
         timeline, id = self.timeline, self.timeline.record.id
         last, count, wrong = timeline.last, len(timeline.events), timeline.exact_until
         if at is not None and not 1 <= at <= count:
@@ -119,8 +127,11 @@ class ExecutionInspector:
     def position(
         self, at: int | None, path: Path | None, step: str | None, named: Collection[str] = ()
     ) -> ExecutionPosition:
-        """What a request means. Round and step are those of the event unless they are given. Where loops side by side
-        have a round of this path, it is that around the `named` steps. Raises as `checked`, and RequestInvalid."""
+        """Resolve the position that a request refers to.
+
+        The round and step default to those of the event. If parallel loops both have a round at `path`, the one that
+        encloses the `named` steps is chosen. Raises `RequestInvalid` and the errors of `resolve_event`.
+        """
         seq = self.resolve_event(at)
         found = self.find(seq, path, step, named)
         if found is not None:
@@ -134,13 +145,13 @@ class ExecutionInspector:
                 f"path: step {step} stands in {where}: name a round of that, or leave `path` out"
             )
         if step is not None and not path:
-            return ExecutionPosition(seq, None, step)  # no round of its loop has begun
+            return ExecutionPosition(seq, None, step)  # no round of its loop has started
         raise RequestInvalid(f"path: at event {seq} {where} has no round {'.'.join(map(str, path or ()))}")
 
     def find(
         self, seq: int, path: Path | None, step: str | None, named: Collection[str] = ()
     ) -> ExecutionPosition | None:
-        """As `place`, at an event that can be shown. None: there is no such place then."""
+        """Resolve a position like `position`, but return None if it does not exist. `seq` must be a valid event."""
         loops, event = self.loops(seq), self.timeline.events[seq - 1]
         own_step = step_of(loops, event)
         own_loop = loops.get(own_step or "")
@@ -163,7 +174,7 @@ class ExecutionInspector:
         return None if loop and round is None else ExecutionPosition(seq, round, step)
 
     def position_of(self, result: TimelineResult) -> ExecutionPosition:
-        """Where a result was made. Without `run` if nothing ran for it."""
+        """Return the position at which a result was produced. Its `run` is None if no step ran for it."""
         rounds = self.ledger.by_path.get(result.path, ()) if result.path else ()
         round = next(
             (each for each in rounds if result in self.ledger.results.get((each, result.step), ())), None
@@ -185,8 +196,11 @@ class ExecutionInspector:
         return max(found, key=fit, default=None)
 
     def _last_round(self, seq: int, loop: str, step: str, own: LoopRound | None) -> LoopRound | None:
-        """One in which the step has run without a result, else that of its last result, else that begun last; inside of
-        `own` if there is one."""
+        """Return the loop's most relevant round for a step, inside `own` if possible.
+
+        A round in which the step ran without a result is preferred, then the round of its last result, then the round
+        that started last.
+        """
 
         def fit(round: LoopRound) -> tuple[bool, bool, int, int]:
             result = self.ledger.result(round, step, seq)
@@ -201,22 +215,22 @@ class ExecutionInspector:
         found = [each for each in self.ledger.rounds if each.loop == loop and each.exists_at(seq)]
         return max(found, key=fit, default=None)
 
-    # ---- the definition of then
+    # ---- the definition at an event
 
     def base(self, seq: int) -> MoveBase:
-        """The record that has the inputs of then, and its definition."""
+        """Return the definition at event `seq`, and the record that holds the inputs at that time."""
         return self.timeline.turns[self.timeline.turn_of(seq)].base
 
     def loops(self, seq: int) -> dict[str, str]:
-        """For each step the innermost loop around it; "" for none."""
+        """Map each step to its innermost enclosing loop, or to "" if it has none."""
         return self._definition_at(seq).loops
 
     def plan(self, position: ExecutionPosition) -> Plan | None:
-        """None: it is not kept any more."""
+        """Return the plan at the position, or None if its definition is no longer stored."""
         return self._definition_at(position.seq).plan
 
     def step(self, position: ExecutionPosition) -> StepPlan | None:
-        """That of the place."""
+        """Return the plan of the position's step."""
         return self._definition_at(position.seq).steps.get(position.step or "")
 
     def _definition_at(self, seq: int) -> _DefinitionInfo:
@@ -232,13 +246,16 @@ class ExecutionInspector:
     # ---- values
 
     def decrypt(self, encoded: bytes) -> Value:
-        """To be read only."""
+        """Return the decrypted value. It is cached, so do not modify it."""
         if encoded not in self._decrypted:
             self._decrypted[encoded] = self.reader.decrypt(encoded)
         return self._decrypted[encoded]
 
     def encode_for_response(self, value: Value) -> bytes:
-        """Sealed for a moment, which has to open however big a variable is. Of an object the fields that fit."""
+        """Encode and encrypt a value for a response, replacing oversized parts with `TOO_BIG`.
+
+        The state at an event must load however large a variable is. An object retains the fields that fit.
+        """
         if not self._fits(value):
             self.reader.masked.add(TOO_BIG)
             is_small_object = type(value) is dict and len(value) <= _FIELDS_MAX
@@ -256,7 +273,7 @@ class ExecutionInspector:
         return True
 
     def result(self, position: ExecutionPosition, step: str) -> TimelineResult | None:
-        """That of a step in the round of the place, or in one around it. An edit does not change it."""
+        """Return the step's result in the position's round or an enclosing one. Input edits are ignored."""
         if position.run is not None and step == position.step:
             return None
         for round in enclosing_rounds(position.round):
@@ -266,7 +283,7 @@ class ExecutionInspector:
         return None
 
     def encoded(self, position: ExecutionPosition, step: str) -> bytes | None:
-        """What `node.<step>` gives there, as it is stored."""
+        """Return the value of `node.<step>` at the position, in its stored form."""
         edit = self.edit(position)
         if edit is not None and edit.source == step:
             return edit.value
@@ -274,7 +291,7 @@ class ExecutionInspector:
         return None if result is None else result.value
 
     def edit(self, position: ExecutionPosition) -> InputEdit | None:
-        """What somebody has given the step of the place instead of its input."""
+        """Return the edit that replaces the input of the position's step, if any."""
         if position.run is not None:
             return position.run.edit
         return (
@@ -282,7 +299,7 @@ class ExecutionInspector:
         )
 
     def loop(self, position: ExecutionPosition) -> dict[str, Value] | None:
-        """`{item, index, outer}`; None at the root, and where the item is not known."""
+        """Return `{item, index, outer}`, or None in the root scope or if the item is unknown."""
         if position.round is None or position.round.item is None:
             return None
         found, edit = self.decrypt(position.round.item), self.edit(position)
@@ -294,7 +311,7 @@ class ExecutionInspector:
         return loop | {"item": self.decrypt(edit.value)} if edit is not None and edit.source == ITEM else loop
 
     def item(self, position: ExecutionPosition) -> bytes | None:
-        """That of `loop`, for an answer: as it is stored, where it is stored apart."""
+        """Return the loop item for a response, in its stored form if it is stored separately."""
         if position.round is None or position.round.item is None:
             return None
         edit = self.edit(position)
@@ -304,9 +321,9 @@ class ExecutionInspector:
         return stored or self.encode_for_response((self.loop(position) or {})["item"])
 
     def sources(self, position: ExecutionPosition) -> list[str]:
-        """The steps whose results the edges bring to the step of the place, in their order; ITEM for the item."""
+        """Return the steps that supply inputs to the position's step, in edge order. `ITEM` is the loop item."""
         step, results = self.step(position), _Results(self, position)
-        if (edit := self.edit(position)) is not None:  # whatever port the value had come by
+        if (edit := self.edit(position)) is not None:  # regardless of the port that the value came through
             return [edit.source]
         if step is None or step.inputs_of(step.sources, results) is None:
             return []
@@ -315,29 +332,31 @@ class ExecutionInspector:
         return [edge[0] for edge in step.sources if step.inputs_of((edge,), results)]
 
     def inputs(self, position: ExecutionPosition) -> list[Value]:
-        """Their values."""
+        """Return the input values of the position's step, in the order of `sources`."""
         step = self.step(position)
         if (edit := self.edit(position)) is not None:
             return [self.decrypt(edit.value)]
         return [] if step is None else step.inputs_of(step.sources, _Results(self, position)) or []
 
     def write(self, position: ExecutionPosition) -> SharedStateWrite | None:
-        """The last change of what steps share."""
+        """Return the latest shared-state write that is visible at the position."""
         return self.ledger.write(position.seq) if position.run is None else position.run.shared
 
     def writer(self, position: ExecutionPosition, name: str) -> TimelineResult | None:
-        """Of the step that has last set `counter`, `accumulator`, `variables.<name>` or `context.<name>`."""
+        """Return the result of the step that last set `counter`, `accumulator`, `variables.<name>` or
+        `context.<name>`.
+        """
         write, constant = self.write(position), None
         while write is not None:
             if write.result is not None and has_set(write, self.decrypt(write.result.value), name):
                 if write.type != "context_constant":
                     return write.result
-                constant = constant or write.result  # a variable hides it, whichever was set first
+                constant = constant or write.result  # a variable shadows it, whichever was set first
             write = write.before
         return constant
 
     def shared(self, position: ExecutionPosition) -> SharedStateView:
-        """To be read only. From one event to the next this takes only the writes between them."""
+        """Return the shared state, which must not be modified. Moving forward applies only the new writes."""
         first = self.initial_state(position.seq)
         known = (
             self._shared[1]
@@ -354,7 +373,7 @@ class ExecutionInspector:
         return self._shared[1]
 
     def initial_state(self, seq: int) -> RunState:
-        """What a runner makes of the inputs of then, before any step. To be read only."""
+        """Return the state that a runner builds from the inputs at `seq`, before any step. Do not modify it."""
         record, plan = self.base(seq).record, self._definition_at(seq).plan
         if record.plan not in self._initial_states:
             state = self._initial_states[record.plan] = RunState(record.id)
@@ -373,7 +392,10 @@ class ExecutionInspector:
         return self._initial_states[record.plan]
 
     def state(self, position: ExecutionPosition, names: Collection[str] | None = None) -> RunState:
-        """As a step function gets it; to be read only. With `names`: only what these names of expressions need."""
+        """Return the state as a step function receives it. Do not modify it.
+
+        If `names` is given, only the parts that those expression names need are filled in.
+        """
         if names is None or not SHARED_STATE_NAMES.isdisjoint(names):
             state = copy(self.shared(position).state)
         else:
@@ -392,7 +414,7 @@ class ExecutionInspector:
     def scope(
         self, position: ExecutionPosition, compiled: CompiledExpression | None = None
     ) -> ExpressionScope:
-        """For any expression; with `compiled`, for that one only."""
+        """Return a scope for evaluating any expression, or only `compiled` if that is given."""
         time = self.timeline.events[position.seq - 1].time
         services = Services(now=lambda: datetime.fromtimestamp(time, UTC))
         inputs = self.inputs(position) if compiled is None or reads_input(compiled, position) else []
@@ -404,7 +426,10 @@ class ExecutionInspector:
 
 
 def is_within_size(value: Value, parts_max: int) -> bool:
-    """Has it fewer than so many fields, elements and thousands of characters? No more than these are looked at."""
+    """Return whether the value has fewer than `parts_max` fields, elements and thousands of characters.
+
+    Counting stops at the limit.
+    """
     left, waiting = parts_max, [value]
     while waiting and left > 0:
         each = waiting.pop()
@@ -417,13 +442,13 @@ def is_within_size(value: Value, parts_max: int) -> bool:
 
 
 def reads_input(compiled: CompiledExpression, position: ExecutionPosition) -> bool:
-    """By its name, as the `item` of the root, or as a field of it."""
+    """Return whether the expression reads the step's input: by name, as the root scope's `item`, or by a field."""
     others = compiled.names - SHARED_STATE_NAMES - _EXECUTION_NAMES
     return compiled.begins_with_sign or bool(others if position.round is None else others - ROUND_NAMES)
 
 
 class _Results(Mapping[str, Value]):
-    """`RunState.results` of a place."""
+    """A lazy `RunState.results` for a position."""
 
     def __init__(self, inspector: ExecutionInspector, position: ExecutionPosition) -> None:
         self._inspector, self._position = inspector, position
@@ -449,7 +474,7 @@ class _Results(Mapping[str, Value]):
 
 
 def _at_indexes(loop: dict[str, Value], indexes: Value) -> dict[str, Value]:
-    """In a trial a loop has one round, which stands for another: `trials.given.begin` tells its steps so."""
+    """Apply a test run's loop indexes. Its loops run a single round, which represents the round at that index."""
     loops = [dict(loop)]
     while type(outer := loops[0].get("outer")) is dict:
         loops.insert(0, dict(outer))
@@ -464,6 +489,6 @@ def _bind_inputs_leniently(plan: Plan | None, given: dict[str, Value]) -> dict[s
         return given
     try:
         return bind_inputs(plan.definition, given)
-    except LoadError:  # a mask stands for a number; or the first step fails of it
+    except LoadError:  # a number is masked, or the inputs are invalid and fail the first step
         defaults = {name: spec.default for name, spec in plan.definition.inputs.items() if spec.has_default}
         return defaults | convert_for_language_version(plan.level, dict(given))

@@ -1,8 +1,8 @@
-"""What is asked of recordings. A job is answered in a process of its own, never on the event loop of a node:
+"""Base types for jobs that read recordings. A job runs in a subprocess, never on the node's event loop.
 
-class CountTurns(Job[int], frozen=True):
-    def answer(self, reading: Reading) -> int:
-        return len(reading.timeline(self.id).turns)
+class CountTurns(RecordingJob[int], frozen=True):
+    def execute(self, reader: RecordingReader) -> int:
+        return len(reader.timeline(self.id).turns)
 """
 
 from __future__ import annotations
@@ -19,48 +19,61 @@ A = TypeVar("A")
 
 
 class RecordingReader(Protocol):
-    """What one job may use. Calls may wait for the node; they raise errors of node/errors.py."""
+    """Gives one job access to recordings. Calls may block on the node, and raise errors from node/errors.py."""
 
     masked: set[str]
-    """The masks that `opened` has given so far, such as `[payment]`."""
+    """The masks that `decrypt` has returned so far, such as `[payment]`."""
 
     def timeline(self, id: str) -> Timeline:
-        """Computed to its end. Of the job's execution, or of another that the caller may read: a child, a parent.
-        Raises NotFound, Forbidden. Without a recording its `last` is 0."""
+        """Return the fully computed timeline of an execution.
+
+        `id` is the job's execution, or another that the caller may read, such as a child or parent. Without a
+        recording, the timeline's `last` is 0. Raises `NotFound` or `Forbidden`.
+        """
 
     def plan(self, payload: bytes) -> Plan:
-        """A definition, compiled. Nothing of it is run but expressions and the built-in steps that only compute."""
+        """Compile a definition. Only its expressions and pure built-in steps are ever run."""
 
     def decrypt(self, encoded: bytes) -> Value:
-        """A value as the caller may see it: unsealed, with its payloads, and with its mask, a text, in the place of
-        what is marked and not for them. Nothing that is made of it may be kept for another job."""
+        """Return a value as the caller may see it: decrypted, and with its payloads loaded.
+
+        Classified data that the caller may not see is replaced by a mask string. Nothing derived from the result may be
+        cached for another job.
+        """
 
     def decrypt_text(self, text: str) -> str:
-        """The same of the text of an error."""
+        """Return an error message as the caller may see it, like `decrypt`."""
 
     def mask_all_classified(self) -> None:
-        """Before anything is opened: what is marked gives its mask, whatever the caller may see."""
+        """Mask all classified data, regardless of the caller's permissions. Call this before decrypting anything."""
 
     def encrypt(self, value: Value) -> bytes:
-        """One that was computed, for an answer: on its way it is sealed, if anything was that this job has opened."""
+        """Encode a computed value for the response. It is encrypted in transit if the job read any encrypted value."""
 
 
 class RecordingJob(Struct, Generic[A], frozen=True, tag=True, tag_field="job"):
-    """About one execution. Values in answers are encoded, and sealed as they are stored: their fields say so
-    (node/values/fields.py)."""
+    """A computation on the recording of one execution.
+
+    Values in the result are encoded, and encrypted as they are in storage. Their field types declare this
+    (node/values/fields.py).
+    """
 
     is_bulk: ClassVar[bool] = False
-    """Programs ask for thousands: they take turns at one process, and leave the others to people."""
+    """Whether programs submit this job by the thousand. Bulk jobs share one process, so interactive jobs
+    get the rest.
+    """
     advice: ClassVar[str] = ""
-    """What to do if it is too much, where that is not to ask for less of a value."""
+    """The hint shown when the job exceeds a limit. It replaces the default hint to request a smaller part
+    of a value.
+    """
     id: str
 
     def execute(self, reader: RecordingReader) -> A:
-        """Raises errors of node/errors.py."""
+        """Compute the result. Raises errors from node/errors.py."""
         raise NotImplementedError
 
 
 def job_result_type(kind: type[RecordingJob[Any]]) -> Any:
-    """The type of its answer."""
+    """Return the result type that a job class declares."""
     [answer] = get_args(kind.__orig_bases__[0])  # type: ignore[attr-defined]
     return answer

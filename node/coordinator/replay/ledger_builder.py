@@ -1,6 +1,7 @@
-"""Goes through the turns of a timeline once, and enters what each has brought in the ledger. Pure.
+"""Builds the `ExecutionLedger` of a timeline in a single pass over its turns. Pure.
 
-What the history tells stands at its event. What it does not tell, as of a loop that is summed up, stands at the next.
+A change that appears in the history is recorded at its own event. A change that does not, such as one inside a
+summarized loop, is recorded at the next event.
 """
 
 from __future__ import annotations
@@ -48,30 +49,33 @@ _ledgers: Final[WeakKeyDictionary[Timeline, ExecutionLedger]] = WeakKeyDictionar
 
 
 def ledger_of(timeline: Timeline) -> ExecutionLedger:
-    """Of one that is computed to its end. Made when it is first asked for."""
+    """Return the ledger of a fully computed timeline. It is built on first use and cached."""
     if timeline not in _ledgers:
         _ledgers[timeline] = _LedgerBuilder(timeline).ledger
     return _ledgers[timeline]
 
 
 def loop_of_body(program: Program, body: int) -> str:
-    """The step whose body it is; "" for the root."""
+    """Return the ID of the step that owns `body`, or "" for the root scope."""
     return program.plan.step_ids[program.segments[program.loop_of[body]].steps[0]] if body else ""
 
 
 def loops_of_steps(program: Program) -> dict[str, str]:
-    """For each step the innermost loop around it; "" for none."""
+    """Map each step to its innermost enclosing loop, or to "" if it has none."""
     ids = program.plan.step_ids
     return {ids[step]: loop_of_body(program, each.scope) for each in program.segments for step in each.steps}
 
 
 def depth_of(loops: dict[str, str], step: str) -> int:
-    """How many loops are around it."""
+    """Return the number of loops that enclose the step."""
     return 1 + depth_of(loops, loops[step]) if loops[step] else 0
 
 
 def step_of(loops: dict[str, str], event: ExecutionEvent) -> str | None:
-    """That which stands in the round of an event: the failure of a loop names the step inside that is to blame."""
+    """Return the step that the event refers to at the depth of the event's own round.
+
+    The failure event of a loop names the inner step that caused it. In that case the loop is returned.
+    """
     step = event.step if event.step in loops else None
     while step is not None and depth_of(loops, step) > len(event.path):
         step = loops[step]
@@ -79,7 +83,7 @@ def step_of(loops: dict[str, str], event: ExecutionEvent) -> str | None:
 
 
 def _unfinished_rounds(scope: Scope) -> Iterator[LoopBody]:
-    """The rounds that a fork goes on with, once their loops do."""
+    """Yield the partly completed rounds that a fork resumes when their loops resume."""
     for kept in (scope.kept or {}).values():
         for body in (kept.begun or {}).values():
             yield body
@@ -87,20 +91,21 @@ def _unfinished_rounds(scope: Scope) -> Iterator[LoopBody]:
 
 
 class _LedgerBuilder:
-    """The state of that one pass."""
+    """Holds the state of the pass that fills a ledger."""
 
     def __init__(self, timeline: Timeline) -> None:
         self.ledger = ExecutionLedger()
         self._timeline = timeline
         self._rounds: dict[tuple[str, Path], dict[int, LoopRound]] = defaultdict(dict)
-        """Those that count, by loop and the path around it."""
-        self._open: dict[LoopRound | None, dict[LoopRound, None]] = defaultdict(dict)  # by the round around
-        self._steps: dict[LoopRound | None, dict[str, None]] = defaultdict(dict)  # that have had a result
+        """The current rounds, by loop and enclosing path."""
+        self._open: dict[LoopRound | None, dict[LoopRound, None]] = defaultdict(dict)  # by enclosing round
+        # steps that have had a result
+        self._steps: dict[LoopRound | None, dict[str, None]] = defaultdict(dict)
         self._failed: set[tuple[str, Path]] = set()
-        """Rounds in which a step has failed for good. Others that do not end well were stopped."""
+        """Rounds in which a step failed permanently. Any other unsuccessful round was cancelled."""
         self._write: SharedStateWrite | None = None
         self._pending_undo: tuple[str, SharedStateWrite | None] | None = None
-        """When this step is scheduled again, only the writes up to that one count."""
+        """A step and a write. When the step is scheduled again, all later writes are rolled back."""
         results: dict[int, list[TimelineResult]] = defaultdict(list)
         for result in timeline.results:
             results[result.turn].append(result)
@@ -164,7 +169,7 @@ class _LedgerBuilder:
             self._pending_undo = self._ids[steps[0]], before
 
     def _undo(self, steps: Collection[str], seq: int) -> None:
-        """These begin anew."""
+        """Roll back the shared-state writes of the previous attempt if its task restarts with `steps`."""
         if self._pending_undo is not None and self._pending_undo[0] in steps:
             self._write, self._pending_undo = self._pending_undo[1], None
             self.ledger.writes.append((seq, self._write))
@@ -188,7 +193,10 @@ class _LedgerBuilder:
             self._note_edit(change.segment, change.path, change.edited)
 
     def _unsuccessful_status(self, round: LoopRound) -> RoundStatus:
-        """A history that is nearly full does not tell each failure of a loop that is summed up: its report does."""
+        """Return whether an unsuccessful round is "failed" or "cancelled".
+
+        A nearly full history omits some failures of a summarized loop, so the task report is checked too.
+        """
         ran = self._turn.ran
         is_reported = (
             ran is not None
@@ -198,7 +206,7 @@ class _LedgerBuilder:
         return "failed" if is_reported or (round.loop, round.path) in self._failed else "cancelled"
 
     def _record_image(self, x: Execution, results: list[TimelineResult]) -> None:
-        """Nobody has seen how it came to be so: it is held against what the ledger has."""
+        """Record a snapshot by comparing it with the ledger, because the moves that led to it are unknown."""
         was_open = {round for rounds in self._open.values() for round in rounds}
         for loop, path in self._spans:
             self._round(loop, path)
@@ -226,7 +234,7 @@ class _LedgerBuilder:
             self._end(round, seq, "cancelled" if round in was_open else "completed")
 
     def _record_items(self, spawns: list[SpawnedLoop]) -> None:
-        """Of the rounds that a fork has brought."""
+        """Record the items of the rounds that a fork inherited."""
         for each in sorted(spawns, key=lambda each: len(each.path)):
             rounds = self._rounds[each.step, each.path]
             for index, item in enumerate(each.spawn.items, each.first):
@@ -265,7 +273,7 @@ class _LedgerBuilder:
         return self._round(self._loops[step], path) if path else None
 
     def _round(self, loop: str, path: Path) -> LoopRound:
-        """That which counts; it begins in this turn if there is none."""
+        """Return the current round at `path`, starting one in this turn if there is none."""
         outer = self._round_of(loop, path[:-1])
         rounds = self._rounds[loop, path[:-1]]
         round = rounds.get(path[-1])
@@ -316,7 +324,7 @@ class _LedgerBuilder:
         self._steps[round][result.step] = None
 
     def _align(self, round: LoopRound | None, outputs: dict[int, bytes], seq: int) -> None:
-        """These are all the results that the round has."""
+        """Update the ledger so that the round's results are exactly `outputs`."""
         values = {self._ids[step]: value for step, value in outputs.items()}
         path = () if round is None else round.path
         for step in [*self._steps[round], *sorted(values.keys() - self._steps[round].keys())]:
@@ -335,7 +343,7 @@ class _LedgerBuilder:
             self._note_input(self._first_step(segment), path, edited)
 
     def _edited_in_task(self, segment: int) -> list[str]:
-        """The steps whose edits an attempt has in its `stop`."""
+        """Return the steps whose edited inputs are stored in the attempt's `stop`."""
         steps = (
             ()
             if isinstance(self._program.editable_input_source(segment), int)
@@ -359,7 +367,7 @@ class _LedgerBuilder:
             known.append((seq, id))
 
     def _first_event_of(self, step: str, path: Path) -> int:
-        """The first event of this turn that is about the step, or else its first."""
+        """Return this turn's first event about the step, or the turn's first event if there is none."""
         return self._first_events.get((step, path), self._turn.first)
 
     def _first_step(self, segment: int) -> str:

@@ -1,5 +1,4 @@
-"""Definitions of recorded executions, compiled for whoever looks at them: Python steps and those of packages are
-stand-ins."""
+"""Compiles the definitions of recorded executions for inspection, with stubs for Python and package steps."""
 
 from __future__ import annotations
 
@@ -23,7 +22,10 @@ from node.language.versions.fingerprint import parse_definition_json
 def compile_for_inspection(
     payload: bytes, language: LanguageEnvironment, timelines: Iterable[Timeline]
 ) -> Plan:
-    """`timelines`: where its plan of then is looked for, if it has packages that `language` lacks. Raises Conflict."""
+    """Compile a recorded definition. Raises `Conflict` if it does not load.
+
+    If it uses packages that `language` lacks, their stubs are built from the original plan in `timelines`.
+    """
     own = {
         name: replace(placeholder_step_type(name, effect), parameters=parameters)
         for name, (effect, parameters) in language.own.items()
@@ -34,7 +36,7 @@ def compile_for_inspection(
     try:
         try:
             loaded = load(payload, registry={**LEVEL1, **own}, for_others=True, packages=packages)
-        except LoadError:  # it ran with modules that this node has not, or has otherwise
+        except LoadError:  # it ran with modules that are missing or different on this node
             loaded = load(
                 payload,
                 registry=placeholder_step_types(parse_definition_json(payload)),

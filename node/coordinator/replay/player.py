@@ -1,6 +1,6 @@
-"""Applies the moves of a recording again: to one execution, alone in a state of its own. Pure.
+"""Re-applies the moves (recorded inputs) of one execution to an isolated state. Pure.
 
-It is the run rule itself that does so. Only `outside` differs: it reads what was answered then.
+The engine's own run rule applies them. Only `read_external` differs: it returns the recorded responses.
 """
 
 from __future__ import annotations
@@ -45,19 +45,21 @@ from node.values.references import ReferenceInvalid, find_references
 
 
 class MoveNotApplicable(Exception):
-    """A move finds nothing to move: the rule of this version has led elsewhere."""
+    """Raised when a move has nothing to apply to, because this version's run rule has diverged from the recording."""
 
 
 class MoveBase(NamedTuple):
-    """What moves lean on: a record with all its values, and its definition."""
+    """The execution record and definition that supply the values which moves omit."""
 
     record: Execution
     definition: StoredDefinition
 
 
 class AcceptedReport(NamedTuple):
-    """A report that counted. `task` is made anew as the report comes: only `state` may have been another when it was
-    handed out."""
+    """A task report that the run rule accepted.
+
+    `task` is rebuilt when the report is applied. Only its `state` may differ from the task that was dispatched.
+    """
 
     task: Task
     result: SegmentResult
@@ -65,8 +67,11 @@ class AcceptedReport(NamedTuple):
 
 
 class ClosedSegment(NamedTuple):
-    """A segment is done, or has failed. `outputs`: by step; one that has none was skipped within the task. `live` and
-    `by_default` are as `run/resolving.py` has them."""
+    """A segment that has completed or failed.
+
+    `outputs` is keyed by step. A step without an output was skipped within the task. For `live` and `by_default`, see
+    node/coordinator/run/lifecycle/resolution.py.
+    """
 
     segment: int
     path: tuple[int, ...]
@@ -77,7 +82,7 @@ class ClosedSegment(NamedTuple):
 
 
 class LoopStarted(NamedTuple):
-    """For the first time, or anew. `kept`: the rounds of an earlier try that still count; None: all."""
+    """A loop has started or restarted. `kept` lists the rounds retained from an earlier attempt (None: all)."""
 
     segment: int
     path: tuple[int, ...]
@@ -85,7 +90,7 @@ class LoopStarted(NamedTuple):
 
 
 class RoundStarted(NamedTuple):
-    """Of a loop or a reminder. `outputs`: what it goes on from; None: it begins with nothing."""
+    """A loop round or reminder has started. `outputs` holds the results it resumes from, or None if it is new."""
 
     body: int
     path: tuple[int, ...]
@@ -94,7 +99,7 @@ class RoundStarted(NamedTuple):
 
 
 class RoundEnded(NamedTuple):
-    """With the rounds inside of it."""
+    """A round has ended, along with the rounds nested in it."""
 
     body: int
     path: tuple[int, ...]
@@ -102,7 +107,7 @@ class RoundEnded(NamedTuple):
 
 
 class DeadLetterRedriven(NamedTuple):
-    """A dead letter goes again. `edited`: with this in the place of its input."""
+    """A dead letter was redriven. `edited`, if set, replaces its input."""
 
     segment: int
     path: tuple[int, ...]
@@ -110,7 +115,7 @@ class DeadLetterRedriven(NamedTuple):
 
 
 class InputEdited(NamedTuple):
-    """A step that was held at a breakpoint goes on with this in the place of its input."""
+    """A step that was paused at a breakpoint resumed with `value` as its input."""
 
     step: str
     path: tuple[int, ...]
@@ -121,7 +126,7 @@ ScopeChange = LoopStarted | RoundStarted | RoundEnded | DeadLetterRedriven | Inp
 
 
 class MoveObservations(NamedTuple):
-    """What a move has shown on its way that the execution may not keep."""
+    """Details observed while applying a move, which the execution record may not retain."""
 
     ran: AcceptedReport | None
     closed: list[ClosedSegment]
@@ -129,7 +134,7 @@ class MoveObservations(NamedTuple):
 
 
 class PlayerCheckpoint(NamedTuple):
-    """A player between two moves. `journal` only grows, or is replaced by another list: so it is shared."""
+    """A player's state between two moves. `journal` can be shared, because it is only appended to or replaced."""
 
     record: bytes
     journal: list[JournalEntry]
@@ -139,7 +144,9 @@ class PlayerCheckpoint(NamedTuple):
 
 
 class _RecordedPayloads(PayloadTable):
-    """Those that the execution came to name were there; what was missing is among the answers of `outside`."""
+    """Treats the payloads that the execution references as present. Missing ones are recorded through
+    `read_external`.
+    """
 
     __slots__ = ("named",)
     named: Collection[bytes]
@@ -154,11 +161,11 @@ class _RecordedPayloads(PayloadTable):
             return
 
     def load_references(self, known: Iterable[bytes]) -> None:
-        """Nobody counts them."""
+        """Do nothing: references are not counted during playback."""
 
 
 class _ReplayTransition(Transition):
-    """One move being applied again."""
+    """The transition that re-applies one move."""
 
     __slots__ = ("closed", "is_touched", "reopened", "scope_changes", "spawned")
 
@@ -196,13 +203,13 @@ class _ReplayTransition(Transition):
         return answers.pop() if answers else None
 
     def record(self, x: Execution, move: m.RecordedEvent) -> None:
-        """It is recorded already."""
+        """Do nothing: the move is already recorded."""
 
     def record_report(self) -> None:
-        """The same."""
+        """Do nothing: the report is already recorded."""
 
     def notify_trigger(self, x: Execution, starter: TriggerOrigin) -> None:
-        """Its table is not here."""
+        """Do nothing: the starter's table is not part of this isolated state."""
 
     def close(self, x: Execution, program: Program, scope: Scope, segment: int, phase: SegmentPhase) -> None:
         outputs = {at: scope.outputs[at] for at in program.segments[segment].steps if at in scope.outputs}
@@ -238,7 +245,8 @@ class _ReplayTransition(Transition):
         if scope.body and segment == program.roots[scope.body][0] and scope is not self.reopened:
             self.scope_changes.append(RoundStarted(scope.body, scope.path, scope.item, None))
         super().open_segment(x, program, scope, segment)
-        if (attempt := scope.attempts.get(segment)) is not None and attempt.edited is not None:  # of a fork
+        # inherited by a fork
+        if (attempt := scope.attempts.get(segment)) is not None and attempt.edited is not None:
             self.scope_changes.append(DeadLetterRedriven(segment, scope.path, attempt.edited))
 
     def reopen(self, x: Execution, program: Program, scope: Scope) -> None:
@@ -283,7 +291,7 @@ class _ReplayTransition(Transition):
 
 
 class RecordingPlayer:
-    """`x` is there from the first move on, and changes with each."""
+    """Applies moves one at a time. The execution `x` exists after the first move, and changes with each."""
 
     x: Execution
 
@@ -293,7 +301,10 @@ class RecordingPlayer:
         self._payloads = _RecordedPayloads()
 
     def play(self, move: AnyMove, base: MoveBase) -> MoveObservations:
-        """The next move. Raises Unfit, and whatever a rule raises that is not the one of then."""
+        """Apply the next move.
+
+        Raises `MoveNotApplicable`. If the run rule has changed since the recording, it may raise any other error.
+        """
         moves, implicit_reports = (0, 0) if self._rules.level == 0 else (self.x.moves, self.x.told)
         self._payloads.named = base.record.payloads or ()
         if isinstance(move, m.PlainStart):
@@ -325,7 +336,7 @@ class RecordingPlayer:
         return MoveObservations(ran, t.closed, t.scope_changes)
 
     def checkpoint(self) -> PlayerCheckpoint:
-        """For `resume`."""
+        """Return a checkpoint to pass to `resume`."""
         x = self.x
         dead_letters = self.dead_letters()
         return PlayerCheckpoint(
@@ -333,13 +344,13 @@ class RecordingPlayer:
         )
 
     def resume(self, checkpoint: PlayerCheckpoint, base: MoveBase) -> None:
-        """Be where another player was. `base`: of the move before."""
+        """Restore a checkpoint. `base` is that of the last move before the checkpoint."""
         x = decode_execution(checkpoint.record)
         x.journal = checkpoint.journal[: checkpoint.entries]
         self._load(x, checkpoint.dead_letters, checkpoint.rules, base)
 
     def dead_letters(self) -> list[DeadLetter]:
-        """Those that steps of it wait as."""
+        """Return the dead letters of the execution's steps."""
         return list(self._state.deadletters.of_execution(self.x.id))
 
     def _reset(self, rules: RecordedRules, base: MoveBase) -> None:
@@ -433,17 +444,18 @@ class RecordingPlayer:
         command.apply(t)
         if ran and ran.result.spawn and t.spawned and t.spawned is not ran.result.spawn:
             ran = ran._replace(result=replace(ran.result, spawn=t.spawned))
-        if ran and scope and not ran.result.outputs.items() <= scope.outputs.items():  # they were refused
+        # the outputs were rejected
+        if ran and scope and not ran.result.outputs.items() <= scope.outputs.items():
             ran = ran._replace(result=replace(ran.result, outputs={}, timings={}))
         return ran
 
 
 class ReconstructedReport(m.SegmentDone, tag=0):
-    """One of the reports that `AsTold` counts. It is in no recording."""
+    """A report rebuilt from the journal. Recordings only count these reports, in `JournaledReports`."""
 
 
 def reconstruct_report(x: Execution, entry: JournalEntry, base: MoveBase) -> ReconstructedReport:
-    """The report that has made this entry, the next of `x`. Raises Unfit."""
+    """Rebuild the report that produced `entry`, the next journal entry of `x`. Raises `MoveNotApplicable`."""
     program = base.definition.program
     if entry.kind != EntryKind.DONE or entry.path:
         raise MoveNotApplicable
@@ -459,14 +471,15 @@ def reconstruct_report(x: Execution, entry: JournalEntry, base: MoveBase) -> Rec
     usage = None if entry.usage is None else decode_usage(entry.usage)
     held_us = usage.occupied[0].held_us if usage is not None and usage.occupied else 0
     usage = usage and replace(usage, occupied=())
-    live = tuple([edge.number for edge in program.edges_out[segment] if edge.flow])  # it chooses none
+    # such a task never chooses a branch
+    live = tuple([edge.number for edge in program.edges_out[segment] if edge.flow])
     return ReconstructedReport(
         entry.at, None, segment, steps, live, None, timings, usage, entry.node, held_us
     )
 
 
 def _completed(x: Execution, move: m.SegmentDone, base: MoveBase) -> c.Completed:
-    """A result that did not count has left no values; none of them is looked at again."""
+    """Build the `Completed` command for a move. A rejected result has left no values, but none of them is read."""
     if move.segment not in x.attempts:
         raise MoveNotApplicable
     outputs = {step: base.record.outputs.get(step, m.IN_RECORD) for step in move.steps}
@@ -476,7 +489,7 @@ def _completed(x: Execution, move: m.SegmentDone, base: MoveBase) -> c.Completed
 
 
 def fill_omitted_values(x: Execution, record: Execution) -> Execution:
-    """With the values for which it leans on that record."""
+    """Fill in the values that `x` omits from `record`, in place, and return `x`."""
     if x.context == m.IN_RECORD:
         x.context = record.context
     for step, value in x.outputs.items():

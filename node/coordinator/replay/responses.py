@@ -1,5 +1,7 @@
-"""What a moment of an execution has, and what an expression gives there. Values are encoded, and sealed as they are
-stored. Field order is the format between nodes."""
+"""Response types for time travel: the state at an event, and the value of an expression there.
+
+Values are encoded, and encrypted as they are in storage. Field order is part of the wire format between nodes.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ RoundStatus = Literal["running", "completed", "failed", "cancelled"]
 
 
 class RoundView(Struct, frozen=True, array_like=True):
-    """A round of the loop `step`, or a reminder of that approval."""
+    """A round of the loop `step`, or a reminder if `step` is an approval."""
 
     step: str
     path: tuple[int, ...]
@@ -23,7 +25,7 @@ class RoundView(Struct, frozen=True, array_like=True):
 
 
 class ValueChange(Struct, frozen=True, array_like=True):
-    """`name`, an expression, gives another value in the round `path`. None: there was, or is, none."""
+    """A change in the value of the expression `name` in the round `path`. None means no value."""
 
     name: str
     path: tuple[int, ...]
@@ -32,25 +34,28 @@ class ValueChange(Struct, frozen=True, array_like=True):
 
 
 class StepInputValue(Struct, frozen=True, array_like=True):
-    """`name` is the expression that gave a step this value."""
+    """A value that a step received. `name` is the expression that produced it."""
 
     name: str
     value: BigValue
 
 
 class StepValues(Struct, frozen=True, array_like=True):
-    """Of the last attempt of a step that has reported; before that, `got` is what it would get."""
+    """The inputs (`got`) and output (`gave`) of a step's last reported attempt.
+
+    Before the first report, `got` holds the inputs that the step would receive.
+    """
 
     step: str
     path: tuple[int, ...]
     got: list[StepInputValue]
     gave: BigValue | None
     error: StepError | None
-    edited: bool = False  # somebody has edited its input or its item
+    edited: bool = False  # a user edited its input or item
 
 
 class ChildExecutionRef(Struct, frozen=True, array_like=True):
-    """The execution that a step has started last."""
+    """The most recent child execution that a step started."""
 
     step: str
     path: tuple[int, ...]
@@ -58,7 +63,10 @@ class ChildExecutionRef(Struct, frozen=True, array_like=True):
 
 
 class StateAtEvent(Struct, frozen=True, kw_only=True, array_like=True):
-    """An execution after one event. `view` has its steps, and the results of the root and of the rounds of `path`."""
+    """The state of an execution after one event.
+
+    `view` holds the steps, and the results of the root scope and of the rounds along `path`.
+    """
 
     view: ExecutionView
     at: int
@@ -67,22 +75,23 @@ class StateAtEvent(Struct, frozen=True, kw_only=True, array_like=True):
     last_event: int
     exact_until: int | None
     path: tuple[int, ...]
-    item: BigValue | None  # None: at the root
+    item: BigValue | None  # None in the root scope
     inputs: BigValue
     variables: BigValue  # an object
-    state: BigValue  # an object: `counter`, `accumulator` and `context`, as far as steps have touched them
-    unknown: list[str]  # names of what cannot be worked out at this event: `variables.total`, `counter`
+    state: BigValue  # An object with `counter`, `accumulator` and `context`, each only if a step has used it.
+    # Names whose values cannot be reconstructed at this event, such as `variables.total` or `counter`.
+    unknown: list[str]
     signals: dict[str, list[BigValue]]  # unread
     rounds: list[RoundView]
-    rounds_total: int  # `rounds` has those nearest to `path`
+    rounds_total: int  # `rounds` lists only those nearest to `path`
     children: list[ChildExecutionRef]
     changed: list[ValueChange]
-    changed_more: bool  # there is more than fits
+    changed_more: bool  # `changed` is truncated
     step_values: StepValues | None
 
 
 class EvaluationResult(Struct, frozen=True, array_like=True):
-    """What an expression gives. Of a search that has found nothing, `at`, `event` and `value` are None."""
+    """The value of an expression at an event. If a search finds nothing, `at`, `event` and `value` are None."""
 
     at: int | None
     path: tuple[int, ...]
@@ -90,4 +99,4 @@ class EvaluationResult(Struct, frozen=True, array_like=True):
     value: BigValue | None
     last_event: int
     exact_until: int | None
-    problem: str = ""  # of such a search: why it could never be evaluated
+    problem: str = ""  # why a search could not evaluate the expression at any event

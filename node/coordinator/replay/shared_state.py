@@ -1,7 +1,8 @@
-"""Variables, counter, accumulator and context at any event, also in the middle of a task. Pure.
+"""Reconstructs the variables, counter, accumulator and context at any event, even mid-task. Pure.
 
-A task reports them as its last step has left them, and the last task not at all. But each step that changes them says
-in its result what it has made of them (workflow/steps/state.py): so they are worked out from these results.
+A task reports them only as its last step left them, and the last task does not report them at all. However, each step
+that changes them includes the new value in its result (node/language/steps/state.py), so they are derived from those
+results.
 """
 
 from __future__ import annotations
@@ -19,18 +20,21 @@ _NAMES: Final = {"variable": "variables", "context_variable": "context", "contex
 
 
 class SharedStateView:
-    """What steps share after one write. `touched`: which of `variables`, `context`, `counter` and `accumulator` steps
-    have had to do with; `unknown`: those of them for which that was a step whose result is masked."""
+    """The shared state after one write.
+
+    `touched` names which of `variables`, `context`, `counter` and `accumulator` steps have used. `unknown` names those
+    that depend on a masked result.
+    """
 
     def __init__(self, state: RunState) -> None:
-        """`state`: as the execution began."""
+        """Start from `state`, the initial state of the execution."""
         self.state = state
         self.write: SharedStateWrite | None = None
         self.unknown: frozenset[str] = frozenset()
         self.touched: frozenset[str] = frozenset()
 
     def after(self, writes: list[SharedStateWrite], decrypt: Callable[[bytes], Value]) -> SharedStateView:
-        """A copy that has these too, which follow its own."""
+        """Return a copy with these subsequent writes applied."""
         later = copy(self)
         state = later.state = copy(self.state)
         state.variables, state.context = dict(state.variables), dict(state.context)
@@ -43,8 +47,8 @@ class SharedStateView:
         state = self.state
         if write.result is None:
             inherited = decrypt(write.inherited)
-            if type(inherited) is list:  # else it is masked, and the results that were brought tell the same
-                constants = state.context_consts  # they have the inputs, which a fork may have changed
+            if type(inherited) is list:  # otherwise it is masked, and the inherited results are used instead
+                constants = state.context_consts  # these hold the inputs, which a fork may have changed
                 state.decode(codec.encode(inherited))
                 state.context_consts, state.context = constants, constants | state.context_vars
                 self.unknown &= {"context"}
@@ -65,7 +69,10 @@ class SharedStateView:
 
 
 def values_set_by(write: SharedStateWrite, result: Value) -> dict[str, Value] | None:
-    """What its step has set, by name; the counter and the accumulator have none. None: the result does not tell."""
+    """Return the values that the step set, by name, or None if its result does not show them.
+
+    The counter and the accumulator use the empty name.
+    """
     match write.type, result:
         case "variable", {"operation": "get"}:
             return {}
@@ -83,6 +90,6 @@ def values_set_by(write: SharedStateWrite, result: Value) -> dict[str, Value] | 
 
 
 def has_set(write: SharedStateWrite, result: Value, name: str) -> bool:
-    """`name`: `counter`, `accumulator`, `variables.total`, `context.region`."""
+    """Return whether the write set `name`, such as `counter`, `variables.total` or `context.region`."""
     root, _, field = name.partition(".")
     return _NAMES.get(write.type, write.type) == root and field in (values_set_by(write, result) or ())

@@ -1,4 +1,4 @@
-"""All that the moments of one execution are computed from: plain data, which crosses to another process."""
+"""The plain data from which an execution's timeline is computed. It can be sent to another process."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ RecordedCommand = (
     | c.ParkAttempts
     | PostApprovalMessage
 )
-"""The commands that are given to `touch`."""
+"""The commands that are passed to `touch`."""
 AnyMove = (
     m.PlainStart
     | m.SegmentDone
@@ -54,16 +54,16 @@ _decode: Final = msgspec.msgpack.Decoder(AnyMove).decode
 
 
 class RecordingSource(Struct, frozen=True, array_like=True):
-    """Of one moment of the cluster, but for the parts: these may be later."""
+    """A consistent snapshot of an execution and its definition. Only `parts` may be more recent."""
 
-    record: bytes  # the execution, encoded: live or ended
+    record: bytes  # the encoded execution, running or ended
     control: bytes  # its plan, encoded
-    payload: bytes  # its definition; b"": that is not kept any more
+    payload: bytes  # its definition; empty if no longer stored
     parts: list[RecordingPart]
 
 
 def decode_moves(parts: Iterable[RecordingPart], count_max: int) -> list[AnyMove]:
-    """From the first one on, up to a gap or to what cannot be read."""
+    """Decode moves from the start of the recording, stopping at a gap or at unreadable data."""
     moves: list[AnyMove] = []
     try:
         for part in sorted(parts, key=lambda part: part.first):

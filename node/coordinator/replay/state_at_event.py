@@ -1,4 +1,4 @@
-"""An execution as it was after one event. Pure."""
+"""Computes the state of an execution after one event. Pure."""
 
 from __future__ import annotations
 
@@ -23,14 +23,16 @@ from node.language.mocks.provided_results import GIVEN
 from node.language.values import Value
 
 ROUNDS_MAX: Final = 1000
-"""That one answer lists; as many children."""
+"""The most rounds that one response lists. The same limit applies to children."""
 
 _EMPTY: Final = codec.encode({})
 
 
 class StateAtEventJob(RecordingJob[StateAtEvent], frozen=True, tag="ShowMoment"):
-    """After event `at`, or the last that can be shown; in the round of that event, unless `path` or `step` mean
-    another."""
+    """Computes the state after event `at` (default: the last event that can be shown).
+
+    The round is that of the event, unless `path` or `step` selects another.
+    """
 
     at: int | None = None
     path: tuple[int, ...] | None = None
@@ -41,9 +43,8 @@ class StateAtEventJob(RecordingJob[StateAtEvent], frozen=True, tag="ShowMoment")
         step_position = inspector.position(self.at, self.path, self.step)
         position = step_position
         if self.step is not None and (self.path is not None or step_position.round is None):
-            position = inspector.position(
-                self.at, self.path, None, [self.step]
-            )  # the step may stand further out
+            # the step may be in an outer scope
+            position = inspector.position(self.at, self.path, None, [self.step])
         timeline, seq = inspector.timeline, position.seq
         plan = inspector.base(seq).definition.plan
         found = {number: inspector.result(position, id) for number, id in enumerate(plan.step_ids)}
@@ -89,7 +90,7 @@ class StateAtEventJob(RecordingJob[StateAtEvent], frozen=True, tag="ShowMoment")
 def _with_summarized_steps(
     steps: list[StepView], results: dict[int, TimelineResult], ids: tuple[str, ...], types: tuple[str, ...]
 ) -> list[StepView]:
-    """With those of the rounds looked into that the history has summed up."""
+    """Add the steps of the selected rounds that the history only summarizes."""
     listed = {(step.id, step.path) for step in steps}
     summarized = [
         StepView(id=result.step, type=types[number], status="completed", path=result.path, attempt=1)
@@ -101,7 +102,7 @@ def _with_summarized_steps(
 
 
 def _inputs(inspector: ExecutionInspector, position: ExecutionPosition) -> bytes:
-    """As they are stored, unless a runner makes others of them."""
+    """Return the inputs as stored, or as a runner binds them if that changes their names."""
     stored, plan = inspector.base(position.seq).record.context or _EMPTY, inspector.plan(position)
     if plan is None or not (plan.definition.inputs or GIVEN in plan.definition.step_types):
         return stored
@@ -116,7 +117,7 @@ def _inputs(inspector: ExecutionInspector, position: ExecutionPosition) -> bytes
 def _shared_state(
     inspector: ExecutionInspector, position: ExecutionPosition
 ) -> tuple[bytes, bytes, list[str]]:
-    """The variables; what else steps have touched; and which of them cannot be worked out."""
+    """Return the variables, the other shared state in use, and the names that cannot be reconstructed."""
     plan = inspector.plan(position)
     if inspector.write(position) is None and (plan is None or GIVEN not in plan.definition.step_types):
         return _EMPTY, _EMPTY, []
@@ -132,7 +133,10 @@ def _shared_state(
 
 
 def _distance(selected: dict[LoopRound | None, int], round: LoopRound | None) -> tuple[bool, int]:
-    """From the place looked at: first those that can be chosen from there, by their number."""
+    """Return a sort key for the round's distance from the selected position.
+
+    Rounds that can be selected directly from there come first, ordered by the difference in index.
+    """
     return (
         (False, 0)
         if round is None
@@ -141,7 +145,7 @@ def _distance(selected: dict[LoopRound | None, int], round: LoopRound | None) ->
 
 
 def _selected_indexes(position: ExecutionPosition) -> dict[LoopRound | None, int]:
-    """For the round of the place and each around it: which of its rounds is looked into."""
+    """Map the position's round, and each enclosing scope, to the index of its selected inner round."""
     return {
         round: (*position.path, 0)[0 if round is None else len(round.path)]
         for round in enclosing_rounds(position.round)
@@ -150,7 +154,8 @@ def _selected_indexes(position: ExecutionPosition) -> dict[LoopRound | None, int
 
 def _nearest(rounds: list[LoopRound], position: ExecutionPosition) -> list[LoopRound]:
     if len(rounds) > ROUNDS_MAX:
-        # They are in two runs, towards the place and away from it: that is merged at once, and a heap's worst case.
+        # The distances form two runs, one descending and one ascending. `sorted` merges these in one pass, while they
+        # are the worst case for a heap.
         rounds = sorted(rounds, key=partial(_distance, _selected_indexes(position)))[:ROUNDS_MAX]
     return sorted(rounds, key=attrgetter("path", "loop"))
 

@@ -1,7 +1,8 @@
-"""How an execution and its steps stood after one event, as `leader/views.py` shows any execution. Pure.
+"""Computes the status of an execution and its steps after one event, as a regular `ExecutionView`. Pure.
 
-After the last event of a move that is the state which the move has left. In the middle of one it is put together: the
-journal up to the event, and for each task the attempt from before the move or from after it, by what has been told.
+After the last event of a move, this is the state that the move left. In the middle of a move, the state is assembled
+from the journal up to the event. Each task uses its attempt from before or after the move, depending on whether its
+events have been emitted.
 """
 
 from __future__ import annotations
@@ -29,22 +30,23 @@ from node.language.messages import BREAKPOINT
 
 S = TypeVar("S", Execution, LoopBody)
 _Attempts = dict[tuple[int, Path], Attempt]
-"""By segment and path."""
+"""Attempts by segment and path."""
 
 
 class StatusAtEvent(NamedTuple):
-    """`signals`: unread; at the end of an execution, those that it has never read."""
+    """The execution's view and its unread signals. For an ended execution, these are the signals it never read."""
 
     view: ExecutionView
     signals: dict[str, list[bytes]]
 
 
 def compute_status_at(timeline: Timeline, seq: int, outputs: dict[int, bytes]) -> StatusAtEvent:
-    """`outputs`: the results of the root at this event."""
+    """Return the status after event `seq`. `outputs` holds the results of the root scope at that event."""
     number, event = timeline.turn_of(seq), timeline.events[seq - 1]
     turn = timeline.turns[number]
     before = None
-    if number and timeline.turns[number - 1].base.definition is turn.base.definition:  # else it has migrated
+    # otherwise it was migrated
+    if number and timeline.turns[number - 1].base.definition is turn.base.definition:
         before = _copy(timeline.after(number - 1))
     settled = timeline.settled_after(number)
     x, program = timeline.after(settled), timeline.turns[settled].base.definition.program
@@ -53,7 +55,8 @@ def compute_status_at(timeline: Timeline, seq: int, outputs: dict[int, bytes]) -
     if is_mid_move:
         x = _state_mid_move(timeline, seq, before, x, program)
     view = view_with_steps(timeline, replace(x, outputs=outputs), program.plan)
-    is_between = is_mid_move and event.type != "step_dead_lettered"  # what goes on is yet to be told
+    # the events for the next steps are still to come
+    is_between = is_mid_move and event.type != "step_dead_lettered"
     if (view.status == "queued" and not x.gate) or (view.status == "waiting" and is_between):
         view = replace(view, status="running" if seq > 1 else "queued")
     if event.type == "step_started":
@@ -62,7 +65,7 @@ def compute_status_at(timeline: Timeline, seq: int, outputs: dict[int, bytes]) -
 
 
 def _copy(x: Execution) -> Execution:
-    """With what the next move changes in place, and is looked at here."""
+    """Copy the parts of the execution that this module reads and that the next move modifies in place."""
     scopes = {key: replace(body, attempts=_copies(body.attempts)) for key, body in (x.scopes or {}).items()}
     signals = {name: list(values) for name, values in (x.signals or {}).items()}
     return replace(x, attempts=_copies(x.attempts), scopes=scopes, signals=signals)
@@ -79,7 +82,7 @@ def _attempts_of(x: Execution) -> _Attempts:
 def _state_mid_move(
     timeline: Timeline, seq: int, before: Execution | None, after: Execution, program: Program
 ) -> Execution:
-    """After an event that is not the last of its move; only good for a view."""
+    """Assemble the state after an event that is not the last of its move. The result is valid only for a view."""
     number = timeline.turn_of(seq)
     turn, at = timeline.turns[number], bisect_left(timeline.entry_ends, seq)
     since = timeline.turns[number - 1].entries if number else 0
@@ -95,7 +98,7 @@ def _state_mid_move(
     attempts = {key: attempt for key, attempt in old.items() if key not in emitted}
     for key, entry in emitted.items():
         attempt = new.get(key)
-        is_inherited_loop = entry.kind == EntryKind.LOOP and not number  # by a fork, which keeps its rounds
+        is_inherited_loop = entry.kind == EntryKind.LOOP and not number  # a fork retains the loop's rounds
         if is_inherited_loop or (attempt is None and key in pending):
             attempt = _transient_attempt(entry) or old.get(key)
         if attempt is not None:
@@ -135,14 +138,14 @@ def _blank(body: int, path: Path) -> LoopBody:
 
 
 def _with_attempts(scope: S, attempts: dict[int, Attempt]) -> S:
-    """While a fork tells the rounds of a loop that it has kept, the result of that loop is not among what it has."""
+    """Return the scope with these attempts. A fork's inherited loop result is hidden while its rounds are emitted."""
     loops = {segment for segment, attempt in attempts.items() if attempt.stage == Stage.LOOP}
     brought = scope.brought and {at: each for at, each in scope.brought.items() if at not in loops}
     return replace(scope, attempts=attempts, brought=brought)
 
 
 def _transient_attempt(entry: JournalEntry) -> Attempt | None:
-    """What an entry says of an attempt that the same move ends."""
+    """Reconstruct from a journal entry an attempt that ends within the same move."""
     if entry.kind == EntryKind.SCHEDULED:
         return Attempt(entry.segment, failures=entry.attempt - 1)
     if entry.kind == EntryKind.LOOP:
@@ -159,7 +162,7 @@ def _transient_attempt(entry: JournalEntry) -> Attempt | None:
 
 
 def _task_of(entry: JournalEntry, program: Program) -> tuple[int, Path]:
-    """The segment that an entry is about, or -1, and its path."""
+    """Return the segment that an entry refers to (or -1), and its path."""
     if entry.kind == EntryKind.OPERATION:
         about, ids = operation_of(entry), program.plan.step_ids
         if about["event"] == "step_skipped" and about["step"] in ids:
@@ -170,7 +173,7 @@ def _task_of(entry: JournalEntry, program: Program) -> tuple[int, Path]:
 def _truncate_entry(
     entry: JournalEntry, events: list[ExecutionEvent], waited: Attempt | None, program: Program
 ) -> JournalEntry:
-    """An entry that tells no more than these, the first of its events."""
+    """Return a copy of the entry that covers only `events`, which are its first events."""
     if entry.kind == EntryKind.ACCEPTED:
         return entry
     ended = {event.step for event in events if event.type in ("step_completed", "step_skipped")}
@@ -180,16 +183,15 @@ def _truncate_entry(
         return replace(entry, kind=EntryKind.SCHEDULED, error=None, usage=used)
     timings = timings_of(entry)
     ran = {id for step, id in steps_of(entry, program.plan) if step in timings}
-    is_counted = (
-        entry.kind == EntryKind.DONE and ran <= ended
-    )  # what the task has used is told with its last step
+    # a task's usage is reported with its last step
+    is_counted = entry.kind == EntryKind.DONE and ran <= ended
     return replace(
         entry, kind=EntryKind.DONE, steps=steps, error=None, usage=entry.usage if is_counted else used
     )
 
 
 def _with_running(steps: list[StepView], event: ExecutionEvent, program: Program) -> list[StepView]:
-    """With the step that this event starts."""
+    """Return the steps, with the one that this event starts shown as running."""
     ids = program.plan.step_ids
     if event.step is None or event.step not in ids:
         return steps

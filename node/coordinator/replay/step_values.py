@@ -1,4 +1,4 @@
-"""What one step got and gave: what its edges brought, and what its expressions and templates name. Pure."""
+"""Collects a step's output and its inputs from edges, expressions and templates. Pure."""
 
 from __future__ import annotations
 
@@ -21,28 +21,29 @@ INPUT_VALUES_MAX: Final = 200
 
 _ROOTS: Final = ("inputs", "variables", "context", "loop", "index")
 _STATUSES_WITHOUT_ERROR: Final = ("running", "completed", "skipped")
-"""The error that the view of such a step has is of an attempt before."""
+"""If a step has one of these statuses, any error in its view is from an earlier attempt."""
 _AT_LEVEL_1: Final = re.compile(r"\b(variables|context)\.(\w+)", re.ASCII)
 
 
 def values_of_step(
     inspector: ExecutionInspector, position: ExecutionPosition, view: StepView | None
 ) -> StepValues:
-    """Of the step of the place."""
+    """Return the inputs, output and error of the position's step."""
     assert position.step is not None
     run, result = (
         inspector.ledger.run(position.round, position.step, position.seq),
         inspector.result(position, position.step),
     )
-    if run is not None and run.edit == inspector.edit(position):  # else it is about to run with another input
+    # otherwise it is about to run with a different input
+    if run is not None and run.edit == inspector.edit(position):
         position = position._replace(run=run)
     if run is not None and result is not None and result.turn < run.turn:
-        result = None  # of the attempt before
+        result = None  # it is from the previous attempt
     inputs = list(islice(_input_values(inspector, position), INPUT_VALUES_MAX))
     output = None if result is None else result.value
     error = None if view is None or view.status in _STATUSES_WITHOUT_ERROR else view.error
     if result is not None and result.how == "failed" and view is not None and view.finished_at is None:
-        error = None  # it has got through since; what has failed is a later step of its task
+        error = None  # the step has since succeeded, and a later step of its task failed
     return StepValues(
         position.step or "", position.path, inputs, output, error, inspector.edit(position) is not None
     )
@@ -76,7 +77,10 @@ def _input_values(inspector: ExecutionInspector, position: ExecutionPosition) ->
 def _references_of(
     step: StepPlan, inspector: ExecutionInspector, position: ExecutionPosition
 ) -> tuple[set[str], list[tuple[str, str | None]]]:
-    """Steps; and other names, each with the field that is read of it, or None for all."""
+    """Return the steps and the other names that a step references.
+
+    Each name comes with the field that is read, or None if the whole value is read.
+    """
     data = step.step.data or {}
     fields: list[tuple[str, str | None]] = []
     if step.type == "variable" and data.get("var_op") == "get":

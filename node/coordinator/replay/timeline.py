@@ -1,7 +1,7 @@
-"""One execution from its first move to its last: which events each made, which values it showed, and the way back to
-the state after any of them. Pure.
+"""Plays back an execution, indexes the events and results of each move, and restores the state after any move.
 
-The history is the witness: a move has to make the entries that are stored. The first that does not ends the timeline.
+Playback is pure, and is verified against the stored history: each move must produce the stored entries. The first move
+that does not ends the timeline.
 """
 
 from __future__ import annotations
@@ -40,28 +40,34 @@ from node.language.messages import ControlPlan
 
 _CHECKPOINT_MOVES_MIN: Final = 128
 _CHECKPOINT_BYTES_PER_MOVE: Final = 1024
-"""Big executions have fewer checkpoints: together these take no more than so much for each move."""
+"""The checkpoint memory budget per move. Large executions therefore have fewer checkpoints."""
 
 ResultKind = Literal["ran", "failed", "caught", "given", "kept"]
-"""A step of a task that ended well; of one that did not; the failure that an error port takes; a person's value; one
-that a fork, a retry or a migration has brought."""
+"""How a step got its result.
+
+- `ran`: its task succeeded.
+- `failed`: it ran in a task that failed.
+- `caught`: the value is a failure that an error port handles.
+- `given`: a user supplied the value.
+- `kept`: a fork, retry or migration carried it over.
+"""
 
 
 class TimelineTurn(NamedTuple):
-    """A move as it went. It made the events `first` to `last`: none if `first` is the higher."""
+    """One applied move. It produced the events `first` to `last`, or none if `first > last`."""
 
     move: AnyMove
     base: MoveBase  # steps and segments are numbered as in its definition
     first: int
     last: int
-    entries: int  # of the journal, after it
+    entries: int  # journal length after the move
     ran: AcceptedReport | None
     closed: list[ClosedSegment]
     scope_changes: list[ScopeChange]
 
 
 class TimelineResult(NamedTuple):
-    """From event `seq` on a step has this value. Where the history tells nothing of it, that is the next event."""
+    """A step's value from event `seq` on. If the history has no event for it, `seq` is the next event."""
 
     seq: int
     turn: int
@@ -72,15 +78,15 @@ class TimelineResult(NamedTuple):
 
 
 class Timeline:
-    """Nothing of it counts before `advance` has said True."""
+    """The turns and results of one execution. They are valid only after `advance` has returned True."""
 
     def __init__(self, source: RecordingSource) -> None:
         self.record = decode_execution(source.record)
         self.definition = _definition(source.control, source.payload)
         self.events: list[ExecutionEvent] = []
-        """The stored history, whole: that with `seq` is at `seq - 1`."""
+        """The complete stored history. Event `seq` is at index `seq - 1`."""
         self.entry_ends: list[int] = []
-        """For each entry of the journal the last event up to it."""
+        """The number of the last event up to and including each journal entry."""
         expansion = JournalExpander(self.definition.plan)
         for entry in self.record.journal:
             expansion.entries_read = 0
@@ -88,9 +94,9 @@ class Timeline:
             self.entry_ends.append(len(self.events))
         self.turns: list[TimelineTurn] = []
         self.results: list[TimelineResult] = []
-        """In the order of their turns."""
+        """The step results, in turn order."""
         self.exact_until: int | None = None
-        """The first event that comes out otherwise than the history has it."""
+        """The first event at which playback differs from the stored history."""
         moves = decode_moves(source.parts, self.record.moves)
         self._is_whole = len(moves) == self.record.moves > 0
         self._moves = _expand_counted_moves(
@@ -98,17 +104,17 @@ class Timeline:
         )
         self._bases = _bases(self._moves, MoveBase(self.record, self.definition), is_whole=self._is_whole)
         self._player = RecordingPlayer()
-        self._at = -1  # the turn that the player is behind; -1: at none
+        self._at = -1  # the last turn that the player applied, or -1
         self._checkpoints: list[tuple[int, PlayerCheckpoint]] = []
         self._known: dict[tuple[str, tuple[int, ...]], bytes] = {}
 
     @property
     def last(self) -> int:
-        """The last event that can be shown; 0: none."""
+        """The last event that can be shown, or 0 if there is none."""
         return self.turns[-1].last if self.turns else 0
 
     def advance(self, moves_max: int) -> bool:
-        """Compute so many more moves. True: that is all that can be."""
+        """Play up to `moves_max` more moves. Return True when no more can be played."""
         for _ in range(moves_max):
             if len(self.turns) == len(self._bases):
                 break
@@ -127,12 +133,14 @@ class Timeline:
         return True
 
     def turn_of(self, seq: int) -> int:
-        """That which made an event from 1 to `last`."""
+        """Return the index of the turn that produced event `seq`, which must be between 1 and `last`."""
         return bisect_left(self.turns, seq, key=lambda turn: turn.last)
 
     def settled_after(self, turn: int) -> int:
-        """The last turn of the same moment, before another event: in one a step asks for a slot, in the next it has
-        it."""
+        """Return the last turn that follows `turn` at the same time without producing an event.
+
+        For example, a step requests a slot in one turn and receives it in the next.
+        """
         at = self.turns[turn].move.at
         for later in range(turn + 1, len(self.turns)):
             following = self.turns[later]
@@ -142,7 +150,7 @@ class Timeline:
         return turn
 
     def after(self, turn: int) -> Execution:
-        """The execution as it was. To be read only, and only until the next call."""
+        """Return the execution after a turn. The result is read-only, and valid only until the next call."""
         index, checkpoint = self._checkpoints[
             bisect_right(self._checkpoints, turn, key=lambda each: each[0]) - 1
         ]
@@ -164,8 +172,8 @@ class Timeline:
                 move = reconstruct_report(self._player.x, self.record.journal[before], base)
             observed = self._player.play(move, base)
         except MemoryError:
-            raise  # that says nothing of the rule
-        except Exception:  # a rule that is not that of then may end anywhere
+            raise  # not a sign of divergence
+        except Exception:  # a changed run rule can fail in any way
             self.exact_until = first
             return False
         journal = self._player.x.journal
@@ -190,7 +198,7 @@ class Timeline:
         return True
 
     def first_divergent_event(self, journal: list[JournalEntry], since: int, plan: ControlPlan) -> int | None:
-        """The first event that the history has otherwise than this journal, from its entry `since` on."""
+        """Return the first event at which `journal` differs from the history, comparing from entry `since`."""
         stored = self.record.journal
         for at in range(since, len(journal)):
             if at >= len(stored):
@@ -201,7 +209,7 @@ class Timeline:
             if stored_entry.steps is not None and stored_entry == replace(
                 made, segment=stored_entry.segment, steps=steps_of(made, plan)
             ):
-                continue  # it was given other numbers by a migration since
+                continue  # a later migration renumbered it
             before = self.entry_ends[at - 1] if at else 0
             stored_events = self.events[before : self.entry_ends[at]]
             for ours, theirs in zip(expand((made,), plan), stored_events, strict=False):
@@ -257,12 +265,12 @@ def _definition(control: bytes, payload: bytes) -> StoredDefinition:
 
 
 def _expand_counted_moves(moves: list[AnyMove]) -> list[AnyMove]:
-    """Each once for each turn that it makes."""
+    """Repeat each move once for every turn that it represents."""
     return [move for move in moves for _ in range(move.count if isinstance(move, JournaledReports) else 1)]
 
 
 def _bases(moves: list[AnyMove], last: MoveBase, *, is_whole: bool) -> list[MoveBase]:
-    """What each move leans on. Where the recording has ended early and that has changed since, there are fewer."""
+    """Return the base of each move. The list is shorter if the recording ended early and the base changed later."""
     befores = [decode_execution(move.record) if isinstance(move, PriorRecord) else None for move in moves]
     base: MoveBase | None = last
     if not is_whole:
@@ -282,7 +290,7 @@ def _bases(moves: list[AnyMove], last: MoveBase, *, is_whole: bool) -> list[Move
 
 
 def _initial_migration_count(moves: list[AnyMove]) -> int:
-    """A fork may begin as one that has."""
+    """Return the migration count at the start of the recording. A fork can inherit a nonzero count."""
     return (
         times_migrated(decode_execution(moves[0].record))
         if moves and isinstance(moves[0], RecordSnapshot)

@@ -1,4 +1,4 @@
-"""What an attempt has used and occupied goes into the sums of its day, and into the journal."""
+"""Adds an attempt's usage and occupied resources to the daily totals and to the journal."""
 
 from __future__ import annotations
 
@@ -30,7 +30,9 @@ def record_usage(
     *,
     is_lost: bool = False,
 ) -> None:
-    """The active attempt has ended on `attempt.node`, where it had its slot, or its size, for so long."""
+    """Record the usage of an attempt that ended on `attempt.node` after occupying a slot or resources for
+    `held_us`.
+    """
     state = t.state
     limits = state.limits.usage
     if usage is not None:

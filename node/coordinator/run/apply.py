@@ -1,8 +1,8 @@
-"""`apply(state, batch)`: the only way that the replicated state changes.
+"""`apply(state, batch)`, the only way in which the replicated state changes.
 
-Deterministic: nothing but the arguments is used. Each command has one answer, in order; a command that no longer fits
-the state (a fenced report, a cancel of something ended) changes nothing and says so. An exception here is a bug: the
-state is then not trusted, and the replica stops.
+It is deterministic and uses only its arguments. Each command has one response, in order. A command that is no longer
+valid, such as a fenced report or the cancellation of an ended execution, changes nothing. Any exception other than
+`Refusal` is a bug: the state can then not be trusted, and the replica stops.
 """
 
 from __future__ import annotations
@@ -28,14 +28,17 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import AttemptKey, Stage, State, scopes_of
 
 DEDUPE_EXPIRED_PER_BATCH_MAX: Final = 256
-"""Bounds the time that forgetting old keys adds to one apply; more than one moment can add."""
+"""The maximum expired idempotency keys that one batch removes. It is more than one batch can add."""
 
 TransitionFactory = Callable[[State, Effects, float, float], Transition]
-"""(state, effects, now, chance). Outside of a cluster, a subclass may answer for the tables that executions share."""
+"""Creates a `Transition` from (state, effects, now, chance).
+
+Outside a cluster, a subclass can replace lookups in the tables that executions share.
+"""
 
 
 def apply(state: State, batch: Batch[Any], rule: TransitionFactory = Transition) -> Effects:
-    """Apply one batch and say what it asks for."""
+    """Apply one batch and return its effects."""
     if batch.now > state.now:
         state.now = batch.now  # cluster time never goes back
     fx = no_effects()
@@ -46,7 +49,7 @@ def apply(state: State, batch: Batch[Any], rule: TransitionFactory = Transition)
     callers = dict(batch.callers)
     commands = enumerate(batch.commands)
     for position, command in commands:
-        transition.caller = callers.get(position) if callers else None  # most are the cluster's own
+        transition.caller = callers.get(position) if callers else None  # most commands are internal
         try:
             responses.append(command.apply(transition))
         except Refusal as refused:
@@ -84,7 +87,7 @@ def _forget_old_keys(state: State) -> None:
 
 
 def outstanding(state: State) -> tuple[list[ReadyAttempt], list[TimerSet]]:
-    """What a new leader takes up: every attempt that is QUEUED or ACTIVE, oldest first, and every timer."""
+    """Return the work that a new leader takes over: all queued and active attempts, oldest first, and all timers."""
     ready: list[ReadyAttempt] = []
     timers = [timer_of(key, row.expires_at) for key, row in state.breakpoints.items()]
     for x in state.executions.values():

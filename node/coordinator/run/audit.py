@@ -1,10 +1,10 @@
-"""Which command leaves which record in the audit log. Part of `apply`: the record is in the entry of its effect.
+"""Creates the audit records of a batch. Part of `apply`, so a record and its effect come from one log entry.
 
-A batch says for whom its commands are (`Batch.callers`). A command that took effect leaves a record here; one that was
-refused had no effect, and is told by the node that answered the client, as all refusals are (`ReportCalls`).
-Commands without a caller are the cluster's own work: results, timers, leases.
+`Batch.callers` names the caller of each command. A command that took effect is recorded here. A rejected one is
+reported by the node that responded to the client, like all rejections (`ReportCalls`). Commands without a caller are
+internal, such as results, timers and leases.
 
-The state keeps the head of the chain; the records go to history.db (store/audit.py).
+The state holds the head of the chain, and the records go to `history.db` (node/coordinator/state/store/audit.py).
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from node.coordinator.state.commands import Batch
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
 
 _cleaned: Final = lru_cache(maxsize=1024)(clean)
-"""For what a caller has in each of its records."""
-_SECRET: Final = Struct("<QdQ")  # no client learns the token and the chance of a batch, which are random
+"""A cached `clean`, for the caller fields that repeat in every record."""
+_SECRET: Final = Struct("<QdQ")  # a batch's token and chance are random, and no client sees them
 
 
 def record_calls(
     chain: AuditChain, batch: Batch[Any], responses: list[CommandResponse], now: float
 ) -> list[AuditRow]:
-    """The records of one batch, in the order of its commands."""
+    """Append the audit records of one batch to the chain, in command order, and return them."""
     rows: list[AuditRow] = []
     at = int(now * 1000)
 

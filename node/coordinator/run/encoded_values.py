@@ -1,4 +1,4 @@
-"""Encoded values that the rule makes or knows by sight."""
+"""Encoded values that the state machine builds, or recognizes without decoding."""
 
 from __future__ import annotations
 
@@ -14,16 +14,17 @@ from node.values.encrypted_format import is_opaque
 
 NIL: Final = b"\xc0"
 RECEIVED: Final = b"\x81\xa7payload"
-"""The beginning of `{"payload": …}`: a signal's null payload is not the end of its wait."""
+"""The encoded prefix of `{"payload": …}`. It distinguishes a signal with a null payload from a timeout."""
 WAIT_MAX_S: Final = 1e11
-"""Some 3,000 years: any wait that is meant."""
+"""The longest valid wait, which is about 3,000 years."""
 _TEXT_CHARS_MAX: Final = 1024 * 1024
 _BRIEF_CHARS_MAX: Final = 200
 
 
 def truncate_error(error: StepError, chars_max: int = _TEXT_CHARS_MAX) -> StepError:
-    """To be encoded where the log is applied: a runner's text may be as long as the codec takes, and then nothing fits
-    beside it."""
+    """Truncate an error's strings so that `apply` can encode it. A runner's message alone may reach the
+    codec's limit.
+    """
     texts = (error.code, error.message, error.node, error.type, error.item)
     if sum([len(text) for text in texts if text]) <= chars_max:
         return error
@@ -32,7 +33,7 @@ def truncate_error(error: StepError, chars_max: int = _TEXT_CHARS_MAX) -> StepEr
 
 
 def item_text(encoded: bytes | None) -> str:
-    """The beginning of the item that a loop's body runs for; "" where it is to be read elsewhere, or only by others."""
+    """Return an excerpt of a loop item, or "" if the item is stored as a payload or is encrypted."""
     if encoded is None or is_opaque(encoded):
         return ""
     try:
@@ -42,7 +43,10 @@ def item_text(encoded: bytes | None) -> str:
 
 
 def error_for_journal(x: Execution, error: StepError) -> StepError:
-    """For the journal, which has every failure and is written whole: the beginning, once long texts have filled it."""
+    """Return the error to store in the journal, truncated once long messages have used up the execution's allowance.
+
+    The journal contains every failure and is always written in full.
+    """
     size = len(error.code) + len(error.message) + len(error.node or "") + len(error.type) + len(error.item)
     if x.error_chars + size > _TEXT_CHARS_MAX:
         return truncate_error(error, _BRIEF_CHARS_MAX)
@@ -51,7 +55,7 @@ def error_for_journal(x: Execution, error: StepError) -> StepError:
 
 
 def array_of(encoded: list[bytes]) -> bytes:
-    """A msgpack array of values that are encoded already."""
+    """Build a msgpack array from values that are already encoded."""
     count = len(encoded)
     if count < 16:
         header = bytes((0x90 | count,))

@@ -1,7 +1,7 @@
-"""The run rule, put together: `Transition` is one batch being applied.
+"""`Transition`, which assembles the rules for running executions and applies them to one batch.
 
-What many parts of the rule need is a method here; the rest is functions of the modules beside this one, by idea. They
-get the transition as their first argument and call each other through it, so that none has to import another.
+Helpers that many rules need are methods here. The rules themselves are functions in the sub-packages. They take the
+transition as their first argument and call each other through it, so that they need not import each other.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _GOLDEN: Final = 0.6180339887498949
 
 
 class Transition(ApplyContext):
-    """A moment with its chance, and what executions do in it."""
+    """The `ApplyContext` of one batch, with its source of randomness and all operations on executions."""
 
     __slots__ = (
         "_chance",
@@ -72,34 +72,38 @@ class Transition(ApplyContext):
     )
 
     def __init__(self, state: State, fx: Effects, now: float, chance: float) -> None:
-        self.state, self.fx, self.now = state, fx, now  # as Moment does, for a quarter of a microsecond less
+        self.state, self.fx, self.now = state, fx, now  # inlines the base class's `__init__` to save 0.25 µs
         self._chance = chance
         self._draws = 0
         self.caller: LoggedCaller | None = None
-        """For whom the command is; None: the cluster's own work."""
+        """The caller of the current command, or None for an internal command."""
         self.advancing: LoopState | None = None
         """The loop whose bodies are being opened."""
         self.slots_of: dict[str, tuple[Execution, Program, list[SlotLocation]]] = {}
-        """Executions whose slots are to be looked at, and the places where they may have changed. Their programs are
-        here because one that has ended may have been the last to need its definition."""
+        """The executions whose slots need checking, and the locations that may have changed.
+
+        Their programs are included, because an ended execution may have been the last user of its definition.
+        """
         self.keys_to_settle: tuple[SlotKey, ...] = ()
         """Further concurrency keys whose waiters may be admitted at the end of the batch."""
         self.without_rate: list[tuple[Execution, Program, Scope, Attempt, str]] = []
-        """Steps that fail at the end of the batch: too many wait for their rate, as the text says."""
+        """The steps that fail at the end of the batch because their rate limiter is full, each with the message."""
         self.carried: list[tuple[int, RequestKey, ChangeRequest | None]] = []
-        """(place of a command, the request that leads to it, as that was before): see `commands.CarryOut`."""
+        """(command index, key of its change request, the request's previous state). See `ClaimChangeRequest`."""
         self.images: dict[int, recorder.PendingImage] = {}
-        """By recording, for the end of the command."""
+        """The images to take at the end of the command, by recording."""
         self.reporting: recorder.PendingReport | None = None
         self.answers: dict[tuple[int, int, tuple[int, ...]], list[Any]] | None = None
-        """Of `outside`, by what about, segment and path, while a move is applied again."""
+        """The recorded results of `read_external` during a replay, by (lookup kind, segment, path)."""
         self.beginning: Execution | None = None
-        """The child that is being begun: if it ends at once, its parent is in the middle of a move."""
+        """The child that is being started. If it ends immediately, its parent is still in the middle of an event."""
 
     def find(
         self, execution_id: str, segment: int, path: tuple[int, ...], number: int, by: Command | RecordedEvent
     ) -> tuple[Execution, Program, Scope, Attempt] | None:
-        """The attempt, if it is the current one of its segment; counts what is fenced off. `by`: see `touch`."""
+        """Find an attempt and `touch` its execution with `by`. If the attempt is not current, count that and return
+        None.
+        """
         x = self.state.executions.get(execution_id)
         if x is not None:
             program = self.state.definitions[x.plan].program
@@ -113,13 +117,13 @@ class Transition(ApplyContext):
         return None
 
     def leave_active(self, x: Execution, program: Program, attempt: Attempt) -> None:
-        """It is no longer with the leader, or a worker."""
+        """Stop counting an attempt as active, because neither the leader nor a worker has it any more."""
         x.active -= 1
         if program.writes[attempt.segment]:
             decrement_count(self.state.granted, program.queues[attempt.segment])
 
     def park(self, x: Execution, scope: Scope, attempt: Attempt, stage: Stage) -> None:
-        """It waits; with `due`, for its timer at the latest."""
+        """Put an attempt into a waiting stage, and set its timer if it has a `due`."""
         attempt.stage = stage
         attempt.since = self.now
         x.parked += 1
@@ -132,7 +136,7 @@ class Transition(ApplyContext):
             self.fx.timers.append(TimerSet(key, attempt.due, attempt.wall))
 
     def unpark(self, x: Execution, scope: Scope, attempt: Attempt, *, fired: bool) -> None:
-        """Its wait is over; `fired`: by its timer."""
+        """End an attempt's wait. `fired` means that its timer ended it."""
         x.parked -= 1
         if attempt.stage in DECLARED_STAGES:
             count_wait(x, attempt.stage, -1, self.now)
@@ -160,7 +164,7 @@ class Transition(ApplyContext):
         attempt.name = None
 
     def drop_edit(self, x: Execution, attempt: Attempt) -> None:
-        """An edited input is used up, and so is what was given at breakpoints."""
+        """Discard an attempt's edited input and the values supplied at breakpoints."""
         stop = attempt.stop
         if stop is not None and (stop.inputs or stop.results):
             self.count_bytes(x, -sum(map(len, stop.values())))
@@ -170,13 +174,13 @@ class Transition(ApplyContext):
             attempt.edited = None
 
     def drop_resume(self, x: Execution, attempt: Attempt) -> None:
-        """The outcome of its last wait is used up."""
+        """Discard the outcome of an attempt's last wait."""
         if attempt.resume is not None:
             self.count_bytes(x, -len(attempt.resume))
             attempt.resume = None
 
     def close(self, x: Execution, program: Program, scope: Scope, segment: int, phase: SegmentPhase) -> None:
-        """The segment has no attempt any more."""
+        """Remove a segment's attempt and set its final phase."""
         if self.slots_of:
             self.mark_slot_changed(x, scope, segment)
         attempt = scope.attempts.pop(segment)
@@ -190,31 +194,31 @@ class Transition(ApplyContext):
             if scope.body and 3 <= self.state.level < LEVEL_0_23 and program.writes[segment]:
                 end = in_doubt_writes.key_suffix(x, program, scope, attempt)
                 scope.doubts = scope.doubts or {}
-                scope.doubts[segment] = end  # if all of the body has to run anew: see loops.put_aside
+                scope.doubts[segment] = end  # in case the whole body reruns; see `save_partial_iteration`
             elif scope.doubts:
                 scope.doubts.pop(segment, None)
         if x.retry_state is not None and phase == SegmentPhase.DONE:
             retry_tracking.segment_done(x, program, segment, scope.path)
 
     def count_bytes(self, x: Execution, size: int) -> None:
-        """Count bytes of values that the execution now holds (negative: no longer holds)."""
+        """Add `size`, which may be negative, to the bytes that the execution holds."""
         x.held += size
         self.state.held += size
         self.state.tenants[x.tenant][1] += size
 
     def retain_payloads(self, x: Execution, value: bytes) -> None:
-        """Call for every value that the execution gets: the payloads that it names are kept while it lives."""
+        """Retain the payloads in a value while the execution is live. Call this for every value that it receives."""
         if REFERENCE_MARKER in value:
             if x.payloads is None:
                 x.payloads = {}
             self.state.payloads.add_references(x.tenant, x.payloads, value)
 
     def draw(self) -> float:
-        """The next number of this batch in [0, 1): spread by the golden ratio from its chance."""
+        """Return the batch's next pseudo-random number in [0, 1), stepping from its `chance` by the golden ratio."""
         self._draws += 1
         return (self._chance + self._draws * _GOLDEN) % 1.0
 
-    # recording.py
+    # recordings/recorder.py
     touch = recorder.touch
     read_external = recorder.read_external
     record_lookup = recorder.record_lookup
@@ -225,10 +229,10 @@ class Transition(ApplyContext):
     take_images = recorder.take_images
     record_previous = recorder.record_previous
 
-    # askers.py
+    # approvals/initiators.py
     record_initiator = initiators.record_initiator
 
-    # opening.py
+    # lifecycle/activation.py
     accept = activation.accept
     start_timeout = activation.start_timeout
     suspend_timeout = activation.suspend_timeout
@@ -241,7 +245,7 @@ class Transition(ApplyContext):
     enqueue_attempt = activation.enqueue_attempt
     grant = activation.grant
 
-    # gate.py
+    # lifecycle/admission.py
     why_full = admission.why_full
     refusal_by_budget = admission.refusal_by_budget
     begin = admission.begin
@@ -254,14 +258,14 @@ class Transition(ApplyContext):
     leave_gate = admission.leave_gate
     check_dependencies = admission.check_dependencies
 
-    # limits.py
+    # lifecycle/limits.py
     watch_slots = limits.watch_slots
     mark_slot_changed = limits.mark_slot_changed
     ancestors_for = limits.ancestors_for
     reserve_rate = limits.reserve_rate
     settle_slots = limits.settle_slots
 
-    # operators.py
+    # interventions/operator_actions.py
     pause = operator_actions.pause
     return_undispatched = operator_actions.return_undispatched
     park_at_breaker = operator_actions.park_at_breaker
@@ -270,19 +274,19 @@ class Transition(ApplyContext):
     terminate = operator_actions.terminate
     supply_result = operator_actions.supply_result
 
-    # results.py
+    # lifecycle/results.py
     report = results.report
     report_late = results.report_late
     store_shared_state = results.store_shared_state
     record_end = results.record_end
     enforce_journal_limit = results.enforce_journal_limit
 
-    # resolving.py
+    # lifecycle/resolution.py
     propagate_resolution = resolution.propagate_resolution
     scope_done = resolution.scope_done
     reopen = resolution.reopen
 
-    # waits.py
+    # lifecycle/waits.py
     wait = waits.wait
     start_step_timeout = waits.start_step_timeout
     park_with_timeout = waits.park_with_timeout
@@ -292,23 +296,23 @@ class Transition(ApplyContext):
     take_signal = waits.take_signal
     signal = waits.signal
 
-    # asking.py
+    # approvals/approval_requests.py
     open_approval = approval_requests.open_approval
     close_approval = approval_requests.close_approval
     remind = approval_requests.remind
     reminder_ended = approval_requests.reminder_ended
 
-    # breakpoints.py
+    # interventions/breakpoints.py
     hit_breakpoint = breakpoints.hit_breakpoint
     leave_breakpoints = breakpoints.leave_breakpoints
     continue_from_breakpoint = breakpoints.continue_from_breakpoint
 
-    # counting.py
+    # approvals/approval_quorum.py
     count_decision = approval_quorum.count_decision
     count_buffered = approval_quorum.count_buffered
     drop_votes = approval_quorum.drop_votes
 
-    # children.py
+    # lifecycle/children.py
     start_child = children.start_child
     notify_parent = children.notify_parent
     abandon_or_cancel_child = children.abandon_or_cancel_child
@@ -316,7 +320,7 @@ class Transition(ApplyContext):
 
     is_doomed = staticmethod(is_doomed)
 
-    # loops.py
+    # lifecycle/loops.py
     spawn = loops.spawn
     drop_loop = loops.drop_loop
     save_loop_progress = loops.save_loop_progress
@@ -329,21 +333,21 @@ class Transition(ApplyContext):
     end_loop = loops.end_loop
     subtree = loops.subtree
 
-    # rounds.py
+    # lifecycle/loop_summaries.py
     add_journal_entry = loop_summaries.add_journal_entry
 
-    # doubts.py
+    # retries/in_doubt_writes.py
     note_doubt = in_doubt_writes.note_doubt
     note_error = in_doubt_writes.note_error
 
-    # failures.py
+    # retries/failures.py
     fail_attempt = failures.fail_attempt
     lose = failures.lose
     give_more_memory = failures.give_more_memory
     fail_permanently = failures.fail_permanently
     fail_scope = failures.fail_scope
 
-    # letters.py
+    # retries/dead_letters.py
     note_failure = dead_letters.note_failure
     create_dead_letter = dead_letters.create_dead_letter
     take_dead_letter = dead_letters.take_dead_letter
@@ -352,7 +356,7 @@ class Transition(ApplyContext):
     expire_dead_letter = dead_letters.expire_dead_letter
     purge_dead_letter = dead_letters.purge_dead_letter
 
-    # ending.py
+    # lifecycle/termination.py
     end = termination.end
     stop = termination.stop
     withdraw = termination.withdraw

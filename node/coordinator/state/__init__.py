@@ -1,5 +1,15 @@
-"""The replicated state: its tables, and the stores that keep them.
+"""The replicated state: its tables, and the stores that persist them. The rules that change it are in `run/`.
 
-`state.py` has the executions and what is around them, `store/` both databases of a node, `levels.py` what the log may
-have. `run/` decides what changes.
+Read `state.py` first, which defines `State` and `Execution`. `tables.py` and `schema.py` declare tables, `commands.py`
+defines log entries, and `feature_levels.py` says which of them the cluster may use.
+
+- `executions/`: Journals, programs, dead letters, and other data of executions.
+- `flow_control/`: Concurrency slots, rate limiters, the cache and circuit breakers.
+- `resources/`: Workflows, releases, packages, payloads, secrets and connections.
+- `cluster/`: Members, regions and trust.
+- `auth/`: API tokens, quotas, access policies and change requests.
+- `audit/`: The audit log.
+- `privacy/`: Data classes, key rows and legal holds.
+- `cost/`: Usage, prices and budgets.
+- `store/`: The two SQLite databases of a node.
 """

@@ -1,4 +1,4 @@
-"""What a command may use when it is applied."""
+"""The context that a command receives when it is applied."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from node.coordinator.state.state import State
 
 
 class ApplyContext:
-    """One batch being applied: the state, cluster time, and the effects collected so far."""
+    """The state, the cluster time, and the effects collected so far while one batch is applied."""
 
     __slots__ = ("fx", "now", "state")
 

@@ -1,4 +1,4 @@
-"""What changes the replicated state: commands, and the batches of them that are entries of the log.
+"""The base classes of commands, and the batches in which commands enter the Raft log.
 
     class PutNote(Command, frozen=True, tag=200):
         feature_level = 4
@@ -6,14 +6,16 @@
         name: str
         text: Value
 
-        def apply(self, at: Moment) -> Note: ...
-        def told(self) -> Told: return Told("putNote", self.name)
+        def apply(self, context: ApplyContext) -> Note: ...
+        def audit_description(self) -> AuditDescription:
+            return AuditDescription("putNote", self.name)
 
-A Raft command is one `Batch`, or one `Part` of a batch too large for an entry. Whatever a replica could not compute
-alike (time, chance, ids, compiled plans) is in the command. Tags and field order are the format on disk and on the
-wire: never reused, new fields go to the end with defaults. A command that a replica cannot read stops it, and a field
-that it does not know is lost to it: neither is proposed before all members speak the feature level that brings it
-(levels.py).
+A Raft entry is one `Batch`, or one `BatchPart` of a batch that is too large for an entry. It carries everything that
+replicas could not compute identically: time, randomness, ids and compiled plans.
+
+Tags and field order are the format on disk and on the wire. Never reuse them, and add new fields at the end with
+defaults. A replica stops at a command that it cannot decode, and drops fields that it does not know. So neither is
+proposed until all members support the feature level that introduces it (feature_levels.py).
 """
 
 from __future__ import annotations
@@ -27,8 +29,10 @@ from node.caller import LoggedCaller
 
 
 class AuditDescription(NamedTuple):
-    """What the audit log says of a command: the operation of the API that leads to it, and on what. Nothing of a value,
-    an input or a reason that somebody typed."""
+    """Describes a command for the audit log: the API operation that caused it, and its target.
+
+    It never contains a value, an input, or a reason that a user typed.
+    """
 
     action: str
     target: str
@@ -38,42 +42,48 @@ class AuditDescription(NamedTuple):
 
 
 class Command(Struct, frozen=True, array_like=True):
-    """One change. `apply` is deterministic: it uses the state, the moment and the command, and nothing else."""
+    """A change to the replicated state.
+
+    `apply` must be deterministic: it uses only the state, the `ApplyContext` and the command.
+    """
 
     feature_level: ClassVar[int] = 1
-    """The feature level that brings it: refused until every member speaks it."""
+    """The feature level that introduces the command. The command is rejected until every member supports it."""
 
     def apply(self, at: Any) -> object:
-        """Change the state, and answer. Raises Refusal before anything has changed, when it does not fit (any more)."""
+        """Change the state and return the response.
+
+        Raises `Refusal`, before changing anything, if the command is not valid in the current state.
+        """
         raise NotImplementedError
 
     def audit_description(self) -> AuditDescription | None:
-        """Its line in the audit log, when somebody asked for it and it took effect."""
+        """Return the description to record in the audit log if a caller requested the command and it took effect."""
         raise NotImplementedError
 
 
 class InternalCommand(Command, frozen=True):
-    """The cluster's own work, or a step on the way to a command that is recorded: no line."""
+    """A command that is not audited: the cluster's own work, or preparation for an audited command."""
 
     def audit_description(self) -> None:
-        """Nothing."""
+        """Return None, because internal commands are not audited."""
 
 
 C = TypeVar("C", bound=Command)
 
 
 class Batch(Struct, Generic[C], frozen=True, array_like=True, tag=1):
-    """Commands of one moment, applied in order, each with one answer."""
+    """Commands that share one timestamp. They are applied in order, and each produces one response."""
 
     now: float  # cluster time of the proposer
     chance: float  # in [0, 1): the source of jitter in this batch
-    token: int  # the proposer's mark, by which it finds its waiting clients again
+    token: int  # lets the proposer find its waiting clients
     commands: list[C]
-    callers: list[tuple[int, LoggedCaller]] = []  # place of a command, and for whom it is: see run/audit.py
+    callers: list[tuple[int, LoggedCaller]] = []  # (command index, caller); see node/coordinator/run/audit.py
 
 
 class BatchPart(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """A piece of an encoded Batch. Parts of one token come in order; the last one makes the batch take effect."""
+    """A chunk of an encoded `Batch`. Parts with the same token arrive in order, and the last one applies the batch."""
 
     token: int
     index: int
@@ -85,5 +95,5 @@ _encoder: Final = msgspec.msgpack.Encoder()
 
 
 def encode(entry: Batch[Any] | BatchPart) -> bytes:
-    """Bytes of one Raft command. `Schema.decode` reads them."""
+    """Encode one Raft entry. `Schema.decode` is the inverse."""
     return _encoder.encode(entry)

@@ -1,5 +1,7 @@
-"""What applying a batch asks of the shell. Followers keep what is for their stores and their feed, and drop the
-rest."""
+"""The side effects that the node must carry out after applying a batch.
+
+Followers use only the effects for their stores and their event feed.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, 
 
 
 class StartAccepted(Struct, frozen=True, gc=False):
-    """Answer to Start. `execution` is None when the one that a repeated key led to is no longer live."""
+    """The response to `Start`. `execution` is None if a repeated key refers to an execution that is no longer live."""
 
     id: str
     execution: Execution | None
@@ -23,19 +25,22 @@ class StartAccepted(Struct, frozen=True, gc=False):
 
 
 class CommandRefused(Struct, frozen=True):
-    """Answer to a command that changed nothing; `code` is that of the error in node/errors.py, or its detail."""
+    """The response to a rejected command, which changed nothing.
+
+    `code` is the code or the detail of an error in node/errors.py.
+    """
 
     code: str
     message: str
     limit: str = ""
-    retry_after_s: float = 1.0  # of an `overloaded`
+    retry_after_s: float = 1.0  # only for `overloaded`
 
 
 CommandResponse = StartAccepted | CommandRefused | Execution | object | None
 
 
 class TimerKey(Struct, frozen=True, array_like=True, gc=False):
-    """Which deadline: of an attempt, or with segment -1 of the execution."""
+    """Identifies the deadline of an attempt or, with segment -1, of the execution."""
 
     id: str
     segment: int
@@ -44,12 +49,17 @@ class TimerKey(Struct, frozen=True, array_like=True, gc=False):
 
 
 ROW_TIMER: Final = -4
-"""Segment of a timer that a feature's table has set: `Alarms.listeners` are told, by the first part of its `id`, which
-ends at the first "/"."""
+"""The `segment` of a timer that a feature's table has set.
+
+The part of the timer's `id` before the first "/" selects which of `TimerService.listeners` is notified.
+"""
 
 
 class ReadyAttempt(Struct, frozen=True, gc=False):
-    """An attempt that may be dispatched (ACTIVE) or asks for a grant (QUEUED). Stale once its `number` differs."""
+    """An attempt that can be dispatched (`ACTIVE`) or needs a grant (`QUEUED`).
+
+    The entry is stale once `number` differs from the attempt's number.
+    """
 
     execution: Execution
     scope: Scope
@@ -59,7 +69,7 @@ class ReadyAttempt(Struct, frozen=True, gc=False):
 
 
 class TimerSet(Struct, frozen=True, gc=False):
-    """Fire `key` at `due`, not before. `wall`: due is wall time, not cluster time."""
+    """A request to fire `key` no earlier than `due`. If `wall` is set, `due` is wall-clock time, not cluster time."""
 
     key: TimerKey
     due: float
@@ -67,17 +77,20 @@ class TimerSet(Struct, frozen=True, gc=False):
 
 
 class FinishedExecution(Struct, frozen=True, gc=False):
-    """An execution that has become terminal; nothing changes it any more."""
+    """An execution that has reached a terminal status and no longer changes."""
 
     execution: Execution
     definition: StoredDefinition
-    rewritten_at: float = 0.0  # it had ended before: this takes the place of its record (store/rewritten.py)
-    unrecorded: int = 0  # and this recording, which it had, is to be deleted
+    # Set if this replaces an earlier record (node/coordinator/state/store/rewritten.py).
+    rewritten_at: float = 0.0
+    unrecorded: int = 0  # the earlier record's recording, to be deleted
 
 
 class FeatureRecord(Struct, frozen=True, array_like=True, gc=False):
-    """What a feature keeps in history.db for as long as executions. `owner` names whose it is, `line` grows with each
-    one of an owner; `number` is that of the newest execution then."""
+    """A row that a feature stores in `history.db`, with the same retention as executions.
+
+    `line` increases with each row of the same `owner`. `number` is the number of the newest execution at that time.
+    """
 
     owner: str
     line: int
@@ -96,7 +109,7 @@ class EndedChild(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Effects(Struct):
-    """Collected over one batch, each list in order of application. `answers` has one entry per command."""
+    """The effects of one batch, each list in the order of application. `answers` has one entry per command."""
 
     answers: list[CommandResponse]
     ready: list[ReadyAttempt]
@@ -104,22 +117,23 @@ class Effects(Struct):
     timers_cleared: list[TimerSet]
     cancels: list[AttemptKey]
     finished: list[FinishedExecution]
-    touched: list[Execution]  # it is new, or something that a reader can see has changed
+    touched: list[Execution]  # new, or changed in a way that readers can see
     dropped: int = 0  # reports that were fenced off
-    breakers: list[str] = []  # commands have spoken of these
-    parked: list[str] = []  # these breakers hold more than before
-    released: list[str] = []  # and these less
-    held: list[AttemptKey] = []  # their execution was paused: not to be handed out any more
+    breakers: list[str] = []  # breakers that commands referred to
+    parked: list[str] = []  # breakers that now block more attempts
+    released: list[str] = []  # breakers that now block fewer attempts
+    held: list[AttemptKey] = []  # their execution was paused, so stop dispatching them
     audited: list[AuditRow] = []  # new records of the audit log
-    ends: list[AttemptKey] = []  # writes beside a failure: not to be handed out; what runs may end
-    recorded: list[FeatureRecord] = []  # for history.db, beside executions
-    moves: list[NumberedEvent] = []  # the same: of their recordings
-    rewritten: tuple[FinishedExecution, ...] = ()  # for history.db alone
-    letters: tuple[DeadLetter, ...] = ()  # that have come, changed or gone
-    workflows: tuple[str, ...] = ()  # the same of registered workflows, by their keys
+    # Writes in parallel with a failure. Do not dispatch them, but let running ones finish.
+    ends: list[AttemptKey] = []
+    recorded: list[FeatureRecord] = []  # feature records for history.db
+    moves: list[NumberedEvent] = []  # recorded events for history.db
+    rewritten: tuple[FinishedExecution, ...] = ()  # only for history.db
+    letters: tuple[DeadLetter, ...] = ()  # added, changed or removed
+    workflows: tuple[str, ...] = ()  # keys of added, changed or removed workflows
     ended_children: list[EndedChild] = []  # the leader reads their records and proposes `ContinueChild`
 
 
 def no_effects() -> Effects:
-    """An empty collection."""
+    """Return an empty `Effects`."""
     return Effects([], [], [], [], [], [], [])

@@ -1,13 +1,14 @@
-"""The feature level: which commands may be in the log, and which rules `apply` follows.
+"""The cluster feature level, which determines the commands allowed in the log and the rules of `apply`.
 
-Replicas of different versions must make the same state of the same log. So nothing that an earlier version would not
-know, or would do otherwise, is proposed before every member is said to know it: each node tells the highest level that
-it speaks, and the leader raises the level of the cluster to the lowest of them (members that are down count as they
-were seen last). The level is replicated and never falls: a version that does not speak it stops before it changes
-anything. docs/adr/0011-versions-and-upgrades.md has the rules for those who add something.
+Replicas of different versions must derive the same state from the same log. So a new command or behaviour is not used
+until every member supports it. Each node reports the highest level that it supports, and the leader raises the
+cluster's level to the lowest of these. Members that are down count with their last report.
 
-Pure. The level grows by one with a release that needs it. New commands bring it by themselves (`Schema.level`); for new
-fields and rules `LEVEL` is raised, and whoever uses them asks `Coordinator.cluster_level`.
+The level is replicated and never decreases. A version that does not support it stops before changing anything.
+
+A release that needs a new level increases it by one. New commands do so automatically (`Schema.level`). For new fields
+and rules, raise `LEVEL` and check `Coordinator.cluster_level` before using them. See
+docs/adr/0011-versions-and-upgrades.md. This module is pure.
 """
 
 from __future__ import annotations
@@ -19,22 +20,31 @@ from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, ThaiyyalError, Unavailable
 
 LEVEL: Final = 20
-"""The highest level that fields and rules need. 1: everything that release 0.1.0 knows. 2: new fields of commands and
-rows, which say so where they are; until the cluster has it they keep their defaults. Values of new kinds, too: until
-then they are written as 0.1.0 knows them (codec.for_older). 3: rules for loops that fail and go on, and for loops that
-are longer than the history (run/loops.py, run/rounds.py, run/doubts.py). 4: executions that a row has started
-(run/starters.py). 5: approvals that several decide, and calls that wait for somebody's agreement. 6: approvals that ask
-with a form, remind and are handed on (run/asking.py), drafts and trials. 7: rules about steps, their names, linked
-secrets and signed workflows; variables behind an error port (run/results.py). 8: classes of data and the rows of their
-keys (key_rows.py); the failure of a loop is not that of the step behind it (run/failures.py). 9: segments of the audit
-log and their readers. 10: labels of workflows, releases, executions that move to another version. 11: step packages,
-connections and triggers. 12: GraphQL: many reads in one call, the feed of changes, trusted documents and tokens that
-may run nothing else. 13: analytics: the journal says which node ran an attempt and how long it waited; goals, saved
-queries, imported logs. 14: steps with `resources`; what attempts occupy and meter, how long nodes are up; quotas of
-processors and memory, shares, prices and budgets. 15: executions are recorded (run/recording.py), and forked from any
-event. 16: catalogues of templates; trials on samples (workflow/trials/sampled.py). 17: breakpoints
-(run/breakpoints.py). 18: suggestions and their trials; attempts that read record a hash of their input. 19:
-regions: their rows, drains and drills; steps that name one. 20: all formats and rules that version 0.23 adds."""
+"""The highest feature level that any field or rule requires. Each level adds the following:
+
+- 1: Everything in release 0.1.0.
+- 2: New fields of commands and rows (noted at each field), and new kinds of values. Below this level, the fields keep
+  their defaults and values use the 0.1.0 format (`codec.for_older`).
+- 3: Loops that continue after a failure, and loops that are longer than the history.
+- 4: Executions started by triggers.
+- 5: Approvals with several approvers, and change requests.
+- 6: Approval forms, reminders and delegation. Drafts and test runs.
+- 7: Step policies, workload identity, linked secrets and signed workflows. Variables downstream of an error port.
+- 8: Data classes and key rows. A loop's failure is not attributed to the step after it.
+- 9: Audit log segments and their readers.
+- 10: Workflow labels, canary releases, and migration of executions to another version.
+- 11: Step packages, connections, and the triggers of packages.
+- 12: GraphQL: batched reads, the change feed, trusted documents, and tokens restricted to those.
+- 13: Analytics: each attempt's node and waits in the journal, SLOs, saved queries and imported logs.
+- 14: Steps with `resources`, occupied and metered usage, node uptime, CPU and memory quotas, shares, prices and
+  budgets.
+- 15: Recordings of executions, and forks from any event.
+- 16: Template catalogues, and test runs on sample data.
+- 17: Breakpoints.
+- 18: Optimizer suggestions and experiments. Read attempts record a hash of their input.
+- 19: Regions, their drains and drills, and steps that name a region.
+- 20: All formats and rules that version 0.23 adds.
+"""
 GRAPHQL_LEVEL: Final = 12
 ANALYTICS_LEVEL: Final = 13
 COST_LEVEL: Final = 14
@@ -47,20 +57,23 @@ LEVEL_0_23: Final = 20
 
 
 class LevelUnknown(ThaiyyalError):
-    """The cluster has a higher level than this version speaks. Nothing was changed."""
+    """Raised when the cluster's feature level is higher than this version supports. Nothing was changed."""
 
     code = "level_unknown"
     definite = True
 
 
 class CommandUnknown(LevelUnknown):
-    """The log has what this version cannot read: a level was passed over, or this is an older version than it looks."""
+    """Raised when this version cannot decode a log entry.
+
+    Either a feature level check was skipped, or this version is older than it appears to be.
+    """
 
     code = "command_unknown"
 
 
 class LevelSupport(NamedTuple):
-    """Where a cluster could be. `held_back_by`: members that do not speak `highest`, by id."""
+    """The feature levels that the members support. `held_back_by` has the ids of those below `highest`."""
 
     reachable: int
     highest: int
@@ -68,7 +81,7 @@ class LevelSupport(NamedTuple):
 
 
 def level_support(members: Iterable[ClusterMember]) -> LevelSupport:
-    """The level that all members speak, and the highest that one of them does; 1 without members."""
+    """Return the level that all members support and the highest that any supports. Both are 1 without members."""
     levels = {member.id: member.level for member in members}
     highest = max(levels.values(), default=1)
     behind = tuple(sorted(id for id, level in levels.items() if level < highest))
@@ -76,7 +89,10 @@ def level_support(members: Iterable[ClusterMember]) -> LevelSupport:
 
 
 def level_not_reached_error(level: int, members: Iterable[ClusterMember]) -> ThaiyyalError:
-    """Why a command that this level brings is not proposed yet. Only what passes by itself is worth another try."""
+    """Return the error for a command that needs a higher feature level than the cluster has.
+
+    The error is retryable only if no member needs an upgrade.
+    """
     behind = sorted(f"{member.id} ({member.version})" for member in members if member.level < level)
     if not behind:
         return Unavailable(f"the cluster takes up feature level {level}; try again in a moment")
@@ -85,7 +101,7 @@ def level_not_reached_error(level: int, members: Iterable[ClusterMember]) -> Tha
 
 
 def check_level_supported(level: int, own: int = LEVEL) -> None:
-    """Raises LevelUnknown when a version that speaks up to `own` must not go on with a cluster of `level`."""
+    """Raise `LevelUnknown` if the cluster's `level` is above `own`, the highest that this version supports."""
     if level > own:
         raise LevelUnknown(
             f"the cluster has feature level {level}, and this version speaks levels up to {own}: start the version "

@@ -1,4 +1,7 @@
-"""What holds between the parts of the state at every entry: tests ask after each, a restore before it is believed."""
+"""Invariants that hold across the state after every log entry.
+
+Tests check them after each entry, and a restore checks them before it accepts the data.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ from node.coordinator.state.state import (
 
 
 def check_invariants(state: State) -> None:
-    """Raise AssertionError where a derived number disagrees with what it is derived from, or a rule is broken."""
+    """Raise `AssertionError` if a derived value disagrees with its source, or an invariant is violated."""
     granted: dict[str, int] = {}
     queued: dict[str, int] = {}
     held = 0
@@ -107,7 +110,7 @@ def check_invariants(state: State) -> None:
 
 
 def _check_children(state: State, execution: Execution) -> None:
-    """Whoever waits for a child has one that knows it, and will be resumed by its end."""
+    """Assert that each awaited child refers back to the waiting step, so that its end resumes that step."""
     for scope in scopes_of(execution):
         for attempt in scope.attempts.values():
             if attempt.stage == Stage.CHILD:
@@ -161,7 +164,7 @@ def _check_breakpoints(state: State) -> None:
 
 
 def _check_dead_letters(state: State) -> None:
-    """Letters and waiting steps are one to one."""
+    """Assert that dead letters and attempts in `Stage.DEAD` match one to one."""
     waiting = {
         attempt.dead: (x.id, attempt.segment, scope.path)
         for x in state.executions.values()
@@ -269,7 +272,7 @@ def _check_execution(
 
 
 def breaker_index(state: State) -> dict[str, list[ParkedAttempt]]:
-    """What breakers hold, from the stages of attempts."""
+    """Compute the attempts that each breaker blocks, from the stages of the attempts."""
     found: dict[str, list[ParkedAttempt]] = {}
     for x in state.executions.values():
         for scope in scopes_of(x):

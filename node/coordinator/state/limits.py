@@ -1,6 +1,6 @@
-"""Bounds that decide inside `apply`: replicated together, changed by the command Configure only.
+"""The limits that `apply` enforces. They are replicated together, and only `Configure` changes them.
 
-Field order is the format on disk: new fields go to the end, with defaults.
+Field order is the on-disk format, so add new fields at the end, with defaults.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from node.coordinator.state.resources.vault import VaultLimits
 
 
 class KvLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Of small values under names (features/kv)."""
+    """Limits of the key-value store (node/features/kv)."""
 
     keys_per_tenant_max: int = 10_000
     """Maximum keys in a tenant's key-value store, which every voter holds in memory. Further keys are rejected."""
@@ -36,7 +36,7 @@ class KvLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class ScheduleLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Of schedules (features/schedules)."""
+    """Limits of schedules (node/features/triggers)."""
 
     schedules_max: int = 100_000
     """Maximum schedules in the cluster; further ones are rejected. Each takes about 1 KB plus its inputs in every
@@ -62,7 +62,7 @@ class ScheduleLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class DraftLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Of drawings that are not saved yet (features/drafts)."""
+    """Limits of workflow drafts (node/features/editor/drafts)."""
 
     keep_s: float = 30 * 86_400.0
     """Time after its last change at which a workflow draft expires."""
@@ -79,7 +79,7 @@ class DraftLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class SignerLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Of keys that sign workflows (features/workflows)."""
+    """Limits of workflow signing keys (node/features/workflows/registry)."""
 
     keys_per_tenant_max: int = 1_000
     """Maximum workflow signing keys per tenant, all of which are listed in one response. Further keys are rejected."""
@@ -91,7 +91,7 @@ class SignerLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class DataLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Of classes of data, holds and erasures (features/erasure)."""
+    """Limits of data classes, legal holds and erasures (node/features/privacy/erasure)."""
 
     classes_max: int = 32
     """Maximum data classes per tenant, including the three built-in ones. Further classes are rejected."""
@@ -109,7 +109,7 @@ class DataLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class Limits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Bounds that decide inside `apply`, so they are replicated: changed by the command Configure only."""
+    """All limits that `apply` enforces. They are replicated, and only the `Configure` command changes them."""
 
     write_window: int = 64
     """Write attempts per queue that are logged before a slot is free; further ones wait. A crash leaves them in doubt,
@@ -162,5 +162,5 @@ class Limits(Struct, array_like=True, frozen=True, kw_only=True):
     data: DataLimits = DataLimits()
 
     def at_level(self, level: int) -> Limits:
-        """As all members can keep them: one that does not know a field would drop it."""
+        """Return the limits with the fields of higher feature levels reset, because older members would drop those."""
         return self if level >= 8 else replace(self, data=DataLimits())

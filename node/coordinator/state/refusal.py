@@ -1,12 +1,14 @@
-"""A command that does not fit the state."""
+"""The exception that rejects a command which is not valid in the current state."""
 
 from __future__ import annotations
 
 
 class Refusal(Exception):
-    """Raised where the log is applied, before anything has changed. `code` as in `effects.Refused`, which the proposer
-    is answered with; `limit` names the bound of an `overloaded`. `bars_next`: the command behind this one in its entry
-    is refused with it."""
+    """Raised while a command is applied, before anything has changed.
+
+    The proposer receives a `CommandRefused` with the same `code`. For `overloaded`, `limit` names the limit. With
+    `refuses_next`, the next command in the same log entry is rejected too.
+    """
 
     def __init__(self, code: str, message: str, limit: str = "", refuses_next: bool = False) -> None:
         super().__init__(message)

@@ -1,4 +1,4 @@
-"""Every table of the coordinator's own. Those of features are found by their folders (node/features)."""
+"""Lists the coordinator's core tables. The tables of features are discovered in their folders (node/features)."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from node.coordinator.state.tables import SingleRowTable, Table
 Tables = Sequence[Table[Any] | SingleRowTable]
 
 CORE: Final[Tables] = (
-    LEVEL,  # first: whoever does not speak it reads no further
+    LEVEL,  # first, so that a version that does not support the level reads no further
     DEFINITIONS,
     WORKFLOWS,
     DEDUPE,
@@ -84,28 +84,29 @@ CORE: Final[Tables] = (
 
 
 class Schema:
-    """What this version knows of the replicated state: its tables, and the commands that change them."""
+    """The replicated tables that this version knows, and the commands that change them."""
 
     def __init__(self, tables: Tables, commands: Sequence[type[Command]]) -> None:
         self.tables = tables
         self.commands = tuple(commands)
         self._levels = {each.__struct_config__.tag: each.feature_level for each in commands}
-        known: Any = Union[self.commands]  # noqa: UP007 - made here
+        known: Any = Union[self.commands]  # noqa: UP007 - built at runtime
         self.decode: Callable[[bytes], Batch[Any] | BatchPart] = msgspec.msgpack.Decoder(
             Batch[known] | BatchPart
         ).decode
-        """One entry of the log. Raises msgspec.DecodeError for what this version does not know: then the replica must
-        stop."""
+        """Decodes one log entry. Raises `msgspec.DecodeError` for an unknown command, and the replica must
+        then stop.
+        """
 
     @property
     def level(self) -> int:
-        """The highest feature level that this version speaks."""
+        """The highest feature level that this version supports."""
         return max([LEVEL_OF_CORE, *(command.feature_level for command in self.commands)])
 
     def level_of(self, tag: int | str | None) -> int:
-        """The feature level that brings the command with this tag."""
+        """Return the feature level that introduces the command with this tag."""
         return self._levels.get(tag, 1)
 
     def state(self) -> State:
-        """An empty one."""
+        """Return an empty `State`."""
         return State(self.tables)

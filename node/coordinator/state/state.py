@@ -1,9 +1,10 @@
-"""What the state machine keeps: live executions, definitions, workflows, dedupe keys, members, cluster time.
+"""The replicated state: live executions, definitions, workflows, idempotency keys, members and cluster time.
 
-Structs of msgspec: compact, compared by value, and encoded as they are into rows and snapshots. Only commands
-write to them. What can be computed from the rest (`State.granted`, `Execution.active`, reference counts) is
-kept for speed and compared by `check_invariants`. Field order is the format on disk: new fields go to the end, with
-defaults.
+The data is held in msgspec Structs, which are compact, compare by value, and are encoded directly into rows and
+snapshots. Only commands modify them. Derived values (`State.granted`, `Execution.active`, reference counts) are cached
+for speed and verified by `check_invariants`.
+
+Field order is the on-disk format, so add new fields at the end, with defaults.
 """
 
 from __future__ import annotations
@@ -62,7 +63,9 @@ AttemptKey = tuple[str, int, tuple[int, ...], int]  # (execution, segment, loop 
 
 
 class SegmentPhase(IntEnum):
-    """What has become of a segment in its scope. Bit 4 of the same byte: a live flow edge has arrived."""
+    """The progress of a segment in its scope. The `LIVE` bit of the same byte means that a live flow edge
+    has arrived.
+    """
 
     UNRESOLVED = 0
     OPEN = 1  # has an Attempt
@@ -76,9 +79,9 @@ PHASE_MASK = 0x0F
 
 
 class Stage(IntEnum):
-    """Where the current attempt of an open segment stands."""
+    """The status of an open segment's current attempt."""
 
-    QUEUED = 0  # a write above the grant window: not to be dispatched before a Grant is committed
+    QUEUED = 0  # a write beyond the grant window; needs a committed grant before dispatch
     ACTIVE = 1  # may be dispatched, may be running
     TIMER = 2
     SIGNAL = 3
@@ -86,34 +89,36 @@ class Stage(IntEnum):
     LOOP = 5  # bodies run
     CHILD = 6  # another execution runs; `Attempt.name` is its id
     HELD = 7  # ready, but its execution is paused, or about to migrate
-    SLOT = 20  # ready, and waits for a slot of its `concurrency` (slots.py)
-    RATE = 21  # ready, and waits for its moment by its `rate`: `due`
-    BREAKER = 22  # ready, and held by the open breaker of its destination: `Attempt.name` is that one's id
-    BREAKPOINT = 23  # before a step of its task: see `Attempt.stop`. From feature level 17 on
-    DEAD = 10  # failed for good, and waits as a dead letter; `Attempt.dead` is its number
+    SLOT = 20  # ready, and waits for a `concurrency` slot
+    RATE = 21  # ready, and delayed by its `rate` until `due`
+    BREAKER = 22  # ready, and blocked by the circuit breaker whose id is `Attempt.name`
+    BREAKPOINT = 23  # paused before a step; see `Attempt.stop`. From feature level 17 on
+    DEAD = 10  # failed permanently; `Attempt.dead` is its dead letter's number
 
 
 _RECORDED_WAIT_STAGES: Final = frozenset(
     {Stage.SIGNAL, Stage.CHILD, Stage.HELD, Stage.SLOT, Stage.RATE, Stage.BREAKER, Stage.BREAKPOINT}
 )
 WAITS_MAX: Final = 16
-"""Of one attempt. It decides inside `apply`: another number is another rule."""
+"""The maximum number of waits recorded per attempt. Changing it changes the rules of `apply`."""
 
 
 class Gate(IntEnum):
-    """What an execution waits for before its first step, by the policy of its whole workflow; before that, by a
-    budget; before that, by what has started it."""
+    """The condition that an execution waits for before its first step.
+
+    It passes its trigger's conditions first, then budgets, and then its workflow's concurrency and rate limits.
+    """
 
     OPEN = 0
     SLOT = 1
     RATE = 2
-    TURN = 3  # a slot of its starter
-    AFTER = 4  # what its starter says
-    BUDGET = 5  # one is used up (budgets.py); from feature level 14 on
+    TURN = 3  # a concurrency slot of its trigger
+    AFTER = 4  # a dependency that its trigger defines
+    BUDGET = 5  # a budget is used up; from feature level 14 on
 
 
 class LoopState(Struct, array_like=True):
-    """Bodies that a loop step asked for; `results[i]` is b"" until item i is done."""
+    """The state of a running loop. `results[i]` is b"" until item i is done."""
 
     items: list[bytes]
     results: list[bytes]
@@ -124,14 +129,14 @@ class LoopState(Struct, array_like=True):
     max_concurrency: int
     tolerated_failures: int
     last_error: StepError | None = None
-    carry: bytes | None = None  # the loop step's own, given back with the results
-    broken: StepError | None = None  # more failed than are tolerated: ends when those that run have ended
-    digest: bytes = b""  # of its items, where it may go on after it has failed
-    failed_at: list[int] | None = None  # items that failed, where it may
-    begun: dict[int, LoopBody] | None = None  # what items have done that did not end well, for another try
-    is_summed: bool = False  # the history has no room for its rounds (run/rounds.py)
+    carry: bytes | None = None  # the loop step's own state, returned to it with the results
+    broken: StepError | None = None  # too many items failed; the loop ends when the running ones do
+    digest: bytes = b""  # of the items, if the loop can resume after a failure
+    failed_at: list[int] | None = None  # the failed items, if the loop can resume
+    begun: dict[int, LoopBody] | None = None  # partial progress of unsuccessful items, for a retry
+    is_summed: bool = False  # iterations are summarized because the journal cannot hold them
     size: int = 0  # bytes of its results
-    is_bare: bool = False  # items are without their `outer`
+    is_bare: bool = False  # items are stored without their `outer`
     begun_bytes: int = 0  # of values in `begun`
     keys: dict[str, list[str]] | None = None  # see `Spawn`; from level 20 on
 
@@ -159,13 +164,13 @@ class SavedLoopProgress(Struct, array_like=True):
 
     digest: bytes
     results: list[bytes]
-    begun: dict[int, LoopBody] | None = None  # of the missing ones: those that have done something
+    begun: dict[int, LoopBody] | None = None  # partial progress of the missing items
     outcome: bytes | None = (
-        None  # all ended, and the step failed afterwards: what it is given in place of another run
+        None  # if the step failed after all items ended: what it receives instead of running them again
     )
     begun_bytes: int = 0  # of values in `begun`
     spawn: Spawn | None = (
-        None  # of a fork's origin: it goes on with these items; from level 15 on, as the next three
+        None  # the items to continue with, from a fork's origin; this and the next three need level 15
     )
     items_before: int = 0  # see `Attempt`
     failed_at: list[int] | None = None  # items whose failure was tolerated: they count as ended
@@ -174,83 +179,87 @@ class SavedLoopProgress(Struct, array_like=True):
 
 
 class InheritedProgress(Struct, array_like=True, frozen=True):
-    """What a segment had behind it at the event that its execution was forked from: see run/brought.py."""
+    """A segment's progress at the event that its execution was forked from. See
+    node/coordinator/run/interventions/fork_state.py.
+    """
 
-    given: tuple[int, ...] = ()  # its first steps that have their results: a task gets them
-    left_s: float | None = None  # of its wait
+    given: tuple[int, ...] = ()  # leading steps that already have results, which the task receives
+    left_s: float | None = None  # remaining time of its wait
     until: float | None = None  # wall time
-    expires_s: float | None = None  # left of its timeout_s
+    expires_s: float | None = None  # remaining part of its `timeout_s`
     failures: int = 0
     backoff_s: float | None = None
-    resume: bytes | None = None  # as the next two: see `Attempt`
+    resume: bytes | None = None  # for this and the next two, see `Attempt`
     edited: bytes | None = None
     items_before: int = 0
 
 
 class ApprovalVote(Struct, array_like=True, frozen=True):
-    """Somebody has agreed to an approval that needs more people."""
+    """One person's vote on an approval that needs several."""
 
     by: str  # their login
-    value: bytes  # encoded: see run/counting.py
-    choice: str = ""  # of an approval that has choices
+    value: bytes  # encoded; see node/coordinator/run/approvals/approval_quorum.py
+    choice: str = ""  # only if the approval has choices
 
 
 class Attempt(Struct, array_like=True):
-    """The current try of an open segment. `number` is the fence: it grows with every dispatch that follows a commit."""
+    """The current attempt of an open segment.
+
+    `number` is the fencing token. It increases with every dispatch that follows a commit.
+    """
 
     segment: int
     number: int = 1
     stage: int = Stage.ACTIVE
     since: float = 0.0  # cluster time of the last change of stage
     failures: int = 0
-    losses: int = 0  # times that a pure or read task took its runner with it
-    due: float = 0.0  # of TIMER, SIGNAL with a time limit, BACKOFF; 0: none
+    losses: int = 0  # times that a pure or read task crashed its runner
+    due: float = 0.0  # end of a TIMER, a BACKOFF or a timed SIGNAL wait; 0: none
     wall: bool = False  # `due` is wall time
     name: str | None = None  # of the signal, or the child's id
     resume: bytes | None = None
     loop: LoopState | None = None
     heartbeat: bytes | None = None
-    expires: float = 0.0  # cluster time at which a step that waits has used up its timeout_s; 0: no limit
-    lost: int = 0  # times that a pure or read task was lost, by whosever fault
+    expires: float = 0.0  # cluster time at which a waiting step exceeds `timeout_s`; 0: no limit
+    lost: int = 0  # times that a pure or read task was lost for any reason
     dead: int = 0  # number of its dead letter; 0: none
-    generation: int = 0  # of its idempotency key: grows with each redrive
-    edited: bytes | None = (
-        None  # the value that it gets in place of the one result, or the item, that it sees
-    )
-    errors: list[AttemptFailure] | None = None  # the last failures, where the policy makes dead letters
-    used: bytes | None = None  # encoded Usage of its reports, until an entry of the journal takes it
+    generation: int = 0  # part of the idempotency key; increases with each redrive
+    edited: bytes | None = None  # an edited input, which replaces the upstream result or the loop item
+    errors: list[AttemptFailure] | None = None  # recent failures, if the policy creates dead letters
+    used: bytes | None = None  # encoded `Usage` of its reports, until moved to the journal
     items_before: int = (
-        0  # of earlier rounds of its loop: each round has paths, and so fences and keys, of its own
+        0  # items in earlier rounds of its loop, so that each round has its own paths, fences and keys
     )
-    approvers: bytes | None = None  # while it waits: who may decide, where that is computed; encoded texts
-    digest: bytes = b""  # of the loop whose outcome `resume` is, where that counts for another try
+    approvers: bytes | None = None  # the computed approvers of a waiting approval, encoded
+    digest: bytes = b""  # of the loop whose outcome is in `resume`, if a retry can reuse that
     is_unsure: bool = False  # its earlier tries may have taken effect under the same idempotency key
-    decided: list[ApprovalVote] | None = None  # while it waits: who has agreed so far, in their order
-    asked: ApprovalRequest | None = None  # while an approval waits that has more to it than yes or no
-    node: str | None = None  # that has reported last; from feature level 13 on, as the next
-    waits: Waits | None = None  # both until an entry of the journal takes them
-    memory: int = (
-        0  # that it gets after `out_of_memory`; 0: what its policy asks for. From feature level 14 on
-    )
+    decided: list[ApprovalVote] | None = None  # the votes so far, in order
+    asked: ApprovalRequest | None = None  # set while an approval waits that is more than yes or no
+    node: str | None = None  # the last node to report; this and `waits` need feature level 13
+    waits: Waits | None = None  # like `node`, held until moved to the journal
+    memory: int = 0  # raised after `out_of_memory`; 0: as in the policy. From feature level 14 on
     stop: BreakpointStop | None = None  # from feature level 17 on
 
     def take_used(self) -> bytes | None:
-        """For an entry of the journal that tells of its end."""
+        """Return and clear `used`, for the journal entry that ends the attempt."""
         used, self.used = self.used, None
         return used
 
     def take_node(self) -> str | None:
-        """The same."""
+        """Return and clear `node`, for the journal entry that ends the attempt."""
         node, self.node = self.node, None
         return node
 
     def take_waits(self) -> Waits | None:
-        """The same."""
+        """Return and clear `waits`, for the journal entry that ends the attempt."""
         waits, self.waits = self.waits, None
         return waits
 
     def note_wait(self, now: float) -> None:
-        """It leaves its stage. Above WAITS_MAX the time is added to the last wait of the same kind."""
+        """Record the wait in the stage that the attempt is leaving.
+
+        Beyond `WAITS_MAX`, the time is added to the last wait in the same stage.
+        """
         stage, waits = int(self.stage), self.waits or ()
         if stage not in _RECORDED_WAIT_STAGES or now <= self.since:
             return
@@ -267,28 +276,33 @@ class Attempt(Struct, array_like=True):
 
 
 class _ScopeBase(Struct, array_like=True):
-    """One run of a set of segments: the root, or a loop body for one item. New fields go to both kinds: what is here
-    comes first in each of them."""
+    """The fields shared by both kinds of scope: an execution's root, and a loop body for one item.
+
+    These fields come first in both encodings, so add new fields to the subclasses instead.
+    """
 
     body: int
     path: tuple[int, ...]
-    phases: bytearray  # Phase | LIVE by local segment number
+    phases: bytearray  # `SegmentPhase | LIVE`, by local segment number
     unresolved: int
     joins: dict[int, int]  # segment with several incoming edges -> how many are still unresolved
     outputs: dict[int, bytes]  # step -> encoded result
     attempts: dict[int, Attempt]  # by segment
     item: bytes | None
-    failed: StepError | None = None  # a loop body that waits for its last active attempts to report
+    failed: StepError | None = None  # set while a failed loop body waits for its active attempts
 
 
 class LoopBody(_ScopeBase, array_like=True):
-    """A loop's body for one item. `chosen`, `kept` and `doubts` are what an Execution has for the root; `doubts` has
-    the keys of what was certainly written, too."""
+    """The scope of one loop iteration.
+
+    `chosen`, `kept` and `doubts` mean the same as in `Execution`, except that `doubts` also has the keys of writes that
+    certainly took effect.
+    """
 
     chosen: list[int] | None = None
     kept: dict[int, SavedLoopProgress] | None = None
     doubts: dict[int, str] | None = None
-    is_summed: bool = False  # its steps leave no entries in the history when all goes well
+    is_summed: bool = False  # its successful steps leave no journal entries
     brought: dict[int, InheritedProgress] | None = None  # by segment; from feature level 15 on
     loop_edits: int = 0  # `RetryState.loop_edits` when it started; part of its keys. From level 20
     item_keys: dict[str, str] | None = None  # its item's policy keys, by expression; from level 20 on
@@ -315,15 +329,15 @@ class Stopwatch(Struct, array_like=True, gc=False):
 
 
 class MigrationState(Struct, array_like=True, frozen=True):
-    """Of an execution that has moved to another version of its workflow."""
+    """The state of an execution that has migrated to another version of its workflow."""
 
-    times: int  # a command that names its steps by number says under which count it was made
-    given: tuple[int, ...] = ()  # steps that have a result, of segments that were not done: a task gets them
-    unkept: str = ""  # a step that has changed the shared state when nothing was to read that
+    times: int  # commands that refer to steps by number must carry the same count
+    given: tuple[int, ...] = ()  # steps of unfinished segments that have results, which tasks receive
+    unkept: str = ""  # a step whose change to the shared state was not stored, as nothing read it
 
 
 class Execution(_ScopeBase, array_like=True, kw_only=True):
-    """A live execution; as a Scope it is its own root."""
+    """A live execution, which is also its own root scope."""
 
     id: str
     number: int  # order of acceptance in the cluster, from 1
@@ -339,7 +353,7 @@ class Execution(_ScopeBase, array_like=True, kw_only=True):
     active: int = 0  # attempts that are ACTIVE, and children whose writes a cancellation waits for
     parked: int = 0  # attempts in every other stage but LOOP
     scopes: dict[ScopeKey, LoopBody] | None = None
-    shared: bytes | None = None  # level 1: shared state of the steps
+    shared: bytes | None = None  # the steps' shared state (language version 1)
     started_at: float = 0.0
     finished_at: float = 0.0
     deadline: float = 0.0  # cluster time at which it fails; 0: none
@@ -349,54 +363,52 @@ class Execution(_ScopeBase, array_like=True, kw_only=True):
     error: StepError | None = None
     signals: dict[str, list[bytes]] | None = None  # received, not yet waited for
     signal_ids: dict[str, None] | None = None
-    held: int = 0  # bytes of values kept
-    generation: int = 0  # of idempotency keys: grows with a redrive
+    held: int = 0  # total bytes of its values
+    generation: int = 0  # part of idempotency keys; increases with a redrive
     parent: ParentAttempt | None = None
-    depth: int = 0  # of nested executions; 0: nobody's child
-    payloads: dict[bytes, None] | None = None  # those that a value of it has named, by hash
+    depth: int = 0  # nesting depth; 0: not a child
+    payloads: dict[bytes, None] | None = None  # hashes of the payloads that its values have referred to
     paused: PauseInfo | None = None
-    operations: list[str] | None = None  # keys of the last operations on it: a repetition changes nothing
-    deadline_left: float = 0.0  # of its time limit, which stands still while a step waits for a person
-    chosen: list[int] | None = None  # at the root: see run/resolving.py
+    operations: list[str] | None = None  # idempotency keys of recent operations
+    deadline_left: float = 0.0  # remaining timeout, which is suspended while a step waits for a person
+    chosen: list[int] | None = None  # for the root scope; see node/coordinator/run/lifecycle/resolution.py
     origin: str | None = None  # the execution that it was forked from
-    keys: list[str] | None = None  # what the key expressions of its policies gave at the start
+    keys: list[str] | None = None  # values of its policies' key expressions at the start
     gate: int = Gate.OPEN
     gate_due: float = 0.0  # of Gate.RATE, in cluster time
-    trace: str = ""  # of what started it (trace_ids); "": it is not traced
-    loops_again: int = 0  # how often a loop began anew: with the paths and keys of before, and higher numbers
-    error_chars: int = 0  # of error texts in the journal that are whole
+    trace: str = ""  # the caller's trace context; "": not traced
+    loops_again: int = 0  # loop restarts, which reuse paths and keys with higher attempt numbers
+    error_chars: int = 0  # length of the untruncated error messages in the journal
     kept: dict[int, SavedLoopProgress] | None = (
-        None  # of loops that failed, by segment: a retry goes on at what is missing
+        None  # progress of failed loops, by segment; a retry runs only the missing items
     )
-    doubts: dict[int, str] | None = (
-        None  # segments that may have written, and the key's end: see run/doubts.py
-    )
-    starter: TriggerOrigin | None = None  # nobody asked for it: what has started it, and is told of its end
-    late_at: float = 0.0  # wall time from which it is late by its starter; 0: never, or it was told
+    doubts: dict[int, str] | None = None  # segment that may have written -> suffix of its idempotency key
+    starter: TriggerOrigin | None = None  # the trigger that started it and is notified of its end
+    late_at: float = 0.0  # wall time from which its trigger counts it as late; 0: never, or reported
     started_by: tuple[str, ...] | None = (
-        None  # logins, see run/askers.py; None: it began below feature level 5
+        None  # logins of its initiators; None if it started below feature level 5
     )
-    by_admin: bool = False  # one of them may make API tokens, and so be several logins
-    closed: list[ApprovalRequest] | None = None  # its last questions that are not open any more, oldest first
+    by_admin: bool = False  # an initiator can create API tokens, and so may have several logins
+    closed: list[ApprovalRequest] | None = None  # its most recent closed approval requests, oldest first
     key_rows: list[bytes] | None = (
-        None  # its own, then those of what it was forked from; None: nothing is marked
+        None  # its own, then those of its fork origins; None if nothing is classified
     )
-    label: str = ""  # by which it was started; from feature level 10 on, as the next two
-    draw: int = NO_DRAW  # its side in releases, and that of its children; without one it is that of its id
-    release: int = 0  # number of the release of its workflow that has yet to count it (run/judged.py)
-    is_migrating: bool = False  # nothing is handed out, as in a pause; from level 10 on, as the next
+    label: str = ""  # the label it was started by; this and the next two need feature level 10
+    draw: int = NO_DRAW  # selects its and its children's version in releases; default: from its id
+    release: int = 0  # number of the canary release that has not counted it yet
+    is_migrating: bool = False  # suspends dispatching; this and the next need level 10
     migrated: MigrationState | None = None
-    recording: int = 0  # the number that it was accepted under; 0: none. From level 15 on, as all below
-    moves: int = 0  # in its recording
-    told: int = 0  # reports since the last of them that its journal tells in full (run/moves.py)
-    rules: int = 0  # mark of those that its recording has noted last
+    recording: int = 0  # its number when first accepted; 0: not recorded. This and all below need level 15
+    moves: int = 0  # number of events in its recording
+    told: int = 0  # reports since the last recorded event that the journal describes fully
+    rules: int = 0  # checksum of the rules that were last recorded
     brought: dict[int, InheritedProgress] | None = (
-        None  # by segment; None: it is no fork that passes gates as a start does
+        None  # by segment; None unless it is a fork that is admitted like a start
     )
-    has_new_inputs: bool = False  # `shared` was begun with others, by the execution that it was forked from
-    times_stopped: int = 0  # its tasks, at breakpoints: each goes on under a higher number. From level 17 on
+    has_new_inputs: bool = False  # `shared` was built from the different inputs of the fork's origin
+    times_stopped: int = 0  # breakpoint stops, each of which raises an attempt number. From level 17 on
     retry_state: RetryState | None = None  # from feature level 20, like the next two fields
-    has_retry_state: bool = False  # False: it started at an earlier level (see run/legacy_retries.py)
+    has_retry_state: bool = False  # False if it started at an earlier level
     stopped_by_parent: bool = False  # it was cancelled because its parent stopped waiting for it
     ancestors: tuple[Ancestor, ...] | None = None  # can lend their slots to this child; from level 20 on
     evicted_approvals: list[str] | None = (
@@ -419,16 +431,19 @@ class StoredDefinition(Struct):
 
 
 class DedupeRecord(Struct, array_like=True, frozen=True, gc=False):
-    """What a start under an idempotency key led to. `digest` tells a repetition from another request."""
+    """The execution that an idempotency key started. `digest` distinguishes a repetition from a different request."""
 
     execution_id: str
     digest: bytes
     at: float
-    number: int  # keys are forgotten in this order
+    number: int  # keys expire in this order
 
 
 SENDER_KEY_SUFFIX: Final = "\n"
-"""Behind the tenant of a key that a sender has made, and no client: no tenant is called so (run/request_keys.py)."""
+"""The suffix added to the tenant for keys that come from a sender of events, and not from an API client.
+
+No tenant name contains it. See node/coordinator/run/lifecycle/idempotency_keys.py.
+"""
 
 encode_execution: Final = msgspec.msgpack.Encoder().encode
 decode_execution: Final = msgspec.msgpack.Decoder(Execution).decode
@@ -436,7 +451,7 @@ decode_control: Final[Callable[[bytes], ControlPlan]] = msgspec.msgpack.Decoder(
 
 
 class State:
-    """Everything that is replicated. Made empty, or by a store; changed only by `apply.apply`."""
+    """The whole replicated state. It starts empty or is loaded from a store, and only `apply.apply` changes it."""
 
     __slots__ = (
         "_rules",
@@ -489,7 +504,7 @@ class State:
     )
 
     def __init__(self, tables: Iterable[Table[Any] | SingleRowTable] = ()) -> None:
-        """`tables`: those of features are among them; `Table.of` finds their rows."""
+        """Create an empty state. `tables` includes the tables of features, whose rows `Table.of` finds."""
         self.more: dict[str, Rows[Any, Any]] = {
             each.name: each.rows() for each in tables if isinstance(each, Table) and not each.at
         }
@@ -501,19 +516,21 @@ class State:
         self.deleted_workflows: Rows[str, DeletedWorkflow] = Rows()
         self.release_counts: Rows[CountsKey, ReleaseCounts] = Rows()
         self.canary_pending: dict[tuple[str, str, int, int | None], dict[str, Execution]] = {}
-        """(tenant, workflow, release, version) -> live executions that it has yet to count, in order of acceptance."""
+        """The live executions that a release has not counted yet, oldest first, by (tenant, workflow, release,
+        version).
+        """
         self.dedupe: Rows[tuple[str, str], DedupeRecord] = Rows()
         self.dedupe_order: deque[tuple[str, str]] = deque()  # of clients' keys, oldest first
         self.dedupe_counts: dict[str, int] = {}
-        self.sent: dict[str, deque[tuple[str, str]]] = {}  # the other ones, by tenant and SENT
+        self.sent: dict[str, deque[tuple[str, str]]] = {}  # senders' keys, by tenant with `SENDER_KEY_SUFFIX`
         self.granted: dict[str, int] = {}  # queue -> write attempts that are ACTIVE
         self.queued: dict[str, int] = {}  # queue -> write attempts that are QUEUED
-        self.held: int = 0  # of values held by live executions
+        self.held: int = 0  # bytes of values in live executions
         self.tenants: dict[str, list[int]] = {}  # tenant -> [live executions, bytes of values they hold]
         self.keyed = KeyedState()
         self.slots = SlotIndex()
         self.runs: dict[tuple[str, str, str], dict[str, Execution]] = {}
-        """(table, tenant, name) of a starter -> its live executions, in order of acceptance."""
+        """The live executions of each trigger, oldest first, by (table, tenant, name)."""
         self.membership = MembershipTables()
         self.regions = RegionTables()
         self.payloads = PayloadTable()
@@ -534,23 +551,23 @@ class State:
         self.budgets = Budgets()
         self.rights = RbacTables()
         self.requests = ChangeRequests()
-        self.paused_queues: Rows[str, PauseInfo] = Rows()  # nothing of them is handed out
+        self.paused_queues: Rows[str, PauseInfo] = Rows()  # their tasks are not dispatched
         self.limits = Limits()
-        self.level: int = 1  # feature level of the cluster (levels.py); never falls
+        self.level: int = 1  # the cluster feature level; never decreases
         self._rules = rules_in_force(self.level, self.limits)
         # for the store; not part of what is compared between replicas
         self.changed: dict[int, Execution] = {}  # ended ones too
-        self.frozen: dict[int, Execution] = {}  # rows of a flush under way that are not encoded yet
+        self.frozen: dict[int, Execution] = {}  # rows of the running flush that are not encoded yet
         self.images: list[tuple[int, bytes]] = []  # rows of that flush as they were at its index
 
     def rules(self) -> RulesInForce:
-        """Of its level and limits."""
+        """Return the cached rules to record for the current feature level and limits."""
         if self._rules.level != self.level or self._rules.limits is not self.limits:
             self._rules = rules_in_force(self.level, self.limits)
         return self._rules
 
     def rebuild_indexes(self) -> None:
-        """The rows of all tables are in, but for those of executions: compute what is kept beside them."""
+        """Compute the derived values after all tables except the executions have been loaded."""
         for part in (self.membership, self.payloads, self.deadletters, self.keyed, self.vault, self.usage):
             part.rebuild_indexes()
         for package in self.packages.values():
@@ -569,7 +586,7 @@ class State:
             self.dedupe_counts[key[0]] = self.dedupe_counts.get(key[0], 0) + 1
 
     def add_loaded(self, execution: Execution) -> None:
-        """One from the store, in order of acceptance, after `loaded`."""
+        """Add an execution from the store. Call this after `rebuild_indexes`, in order of acceptance."""
         definition = self.definitions[execution.plan]
         definition.references += 1
         execution.plan = definition.plan.hash
@@ -600,7 +617,7 @@ class State:
                     counts[queue] = counts.get(queue, 0) + 1
 
     def count_live(self, tenant: str, executions: int, size: int) -> None:
-        """A tenant has more live executions (or fewer), and bytes in them."""
+        """Adjust a tenant's number of live executions and the bytes that they hold."""
         usage = self.tenants.get(tenant)
         if usage is None:
             self.tenants[tenant] = [executions, size]
@@ -611,14 +628,14 @@ class State:
             del self.tenants[tenant]
 
     def add_trigger_run(self, execution: Execution) -> None:
-        """It is live."""
+        """Add a live execution to the index of its trigger, if it has one."""
         starter = execution.starter
         if starter is not None:
             row = (starter.table, execution.tenant, starter.name)
             self.runs.setdefault(row, {})[execution.id] = execution
 
     def drop_trigger_run(self, execution: Execution) -> None:
-        """It is not any more."""
+        """Remove an execution from the index of its trigger, if it has one."""
         starter = execution.starter
         if starter is not None:
             row = (starter.table, execution.tenant, starter.name)
@@ -627,11 +644,11 @@ class State:
                 del self.runs[row]
 
     def add_canary_pending(self, x: Execution) -> None:
-        """Its release waits for what becomes of it."""
+        """Record that a canary release waits for this execution's outcome."""
         self.canary_pending.setdefault((x.tenant, x.workflow_id, x.release, x.workflow_version), {})[x.id] = x
 
     def drop_canary_pending(self, x: Execution) -> None:
-        """It does not any more."""
+        """Record that a canary release no longer waits for this execution."""
         side = x.tenant, x.workflow_id, x.release, x.workflow_version
         waiting = self.canary_pending[side]
         del waiting[x.id]
@@ -639,18 +656,21 @@ class State:
             del self.canary_pending[side]
 
     def runs_of(self, table: str, tenant: str, name: str) -> Mapping[str, Execution]:
-        """Live executions that this row has started, oldest first."""
+        """Return the live executions that a trigger has started, oldest first."""
         return self.runs.get((table, tenant, name), {})
 
     def unheld_payloads(self, names: Iterable[bytes]) -> Iterator[bytes]:
-        """Those of them that are there, and that no hold keeps."""
+        """Yield those of the named payloads that exist and are not under legal hold."""
         for name in names:
             row = self.payloads.rows.get(name)
             if row is not None and not self.holds.may_retain_payload(row.tenant, name):
                 yield name
 
     def before_change(self, execution: Execution) -> None:
-        """Call before an execution changes: a flush under way gets it as it was, the next one as it will be."""
+        """Mark an execution as changed. Call this before modifying it.
+
+        A running flush then writes the old content, and the next flush the new content.
+        """
         number = execution.number
         if self.frozen and number in self.frozen:
             self.images.append((number, encode_execution(self.frozen.pop(number))))
@@ -658,7 +678,7 @@ class State:
 
 
 class _DefinitionTable(Table[Rows[bytes, StoredDefinition]]):
-    """Their programs are made anew."""
+    """The table of definitions. Each `Program` is rebuilt on loading."""
 
     def pack(self, row: StoredDefinition) -> Columns:
         return row.payload, encode(row.plan)
@@ -694,36 +714,36 @@ LEVEL: Final = SingleRowTable("level", "level INTEGER", int, home="cluster", at=
 HOLDS_SLOT: Final = frozenset(
     {Stage.QUEUED, Stage.ACTIVE, Stage.TIMER, Stage.SIGNAL, Stage.LOOP, Stage.CHILD, Stage.RATE}
 )
-"""Stages in which a step is under way: BACKOFF, a dead letter, a breakpoint and a pause give its slot to others."""
+"""The stages in which a step holds its slot. Backoff, a dead letter, a breakpoint and a pause release it."""
 
 
 def index_slots(
     slots: SlotIndex, execution: Execution, program: Program, locations: Iterable[SlotLocation]
 ) -> set[SlotKey]:
-    """Bring the index of slots up to these places of an execution. The keys for which something has changed."""
+    """Update the slot index for these locations of an execution, and return the keys that changed."""
     return slots.refresh(execution, program, locations, HOLDS_SLOT, Stage.SLOT)
 
 
 def index_all_slots(slots: SlotIndex, execution: Execution, program: Program) -> None:
-    """An execution that the index has not seen."""
+    """Add all claims of an execution that is not in the slot index yet."""
     if program.has_slots or execution.starter is not None:
         index_slots(slots, execution, program, slot_locations(execution))
 
 
 def budget_queue_key(execution: Execution) -> BudgetQueueKey:
-    """In which a budget would hold it."""
+    """Return the queue in which the execution would wait for a budget."""
     return BudgetQueueKey(execution.tenant, execution.workflow_id, execution.priority)
 
 
 def scopes_of(execution: Execution) -> Iterator[Scope]:
-    """The root, then the loop bodies under way."""
+    """Yield the root scope, and then the running loop bodies."""
     yield execution
     if execution.scopes:
         yield from execution.scopes.values()
 
 
 def scope_at(execution: Execution, program: Program, segment: int, path: tuple[int, ...]) -> Scope | None:
-    """The scope that `segment` runs in under this loop path, None if there is none (any more)."""
+    """Return the scope in which `segment` runs under this loop path, or None if it does not exist."""
     if not 0 <= segment < len(program.segments):
         return None
     body = program.scope_of[segment]
@@ -733,7 +753,7 @@ def scope_at(execution: Execution, program: Program, segment: int, path: tuple[i
 
 
 def parent_scope(execution: Execution, program: Program, scope: Scope) -> Scope | None:
-    """The scope that a loop body's loop runs in; None if that is gone. Not for the root."""
+    """Return the scope that contains a body's loop, or None if that is gone. Do not call this for the root."""
     body = program.scope_of[program.loop_of[scope.body]]
     if body == 0:
         return execution
@@ -741,7 +761,7 @@ def parent_scope(execution: Execution, program: Program, scope: Scope) -> Scope 
 
 
 def is_doomed(execution: Execution, program: Program, scope: Scope) -> bool:
-    """Is this scope, or one around it, failed and only waiting for its last reports?"""
+    """Return whether this scope or an enclosing one has failed and only waits for its last reports."""
     enclosing: Scope | None = scope
     while enclosing is not None and enclosing.body:
         if enclosing.failed is not None:
@@ -751,19 +771,21 @@ def is_doomed(execution: Execution, program: Program, scope: Scope) -> bool:
 
 
 def times_migrated(execution: Execution) -> int:
-    """Numbers of its steps and segments mean the same for as long as this does not change."""
+    """Return the number of migrations. Step and segment numbers are stable while it is unchanged."""
     return 0 if execution.migrated is None else execution.migrated.times
 
 
 def steps_given(execution: Execution, scope: Scope, segment: int) -> tuple[int, ...]:
-    """Steps that have their result, by a migration or a fork, though their segment is not done: those of this one are
-    among them."""
+    """Return the steps that have a result from a migration or a fork, although their segment is not done.
+
+    The result covers `segment`, and may include steps of other segments.
+    """
     given = execution.migrated.given if execution.migrated is not None else ()
     return given + scope.brought[segment].given if scope.brought and segment in scope.brought else given
 
 
 def steps_left(execution: Execution, program: Program, scope: Scope, segment: int) -> Steps | None:
-    """For an entry of the journal: those of a segment that run, where they are not all."""
+    """Return the steps of a segment that still run, for a journal entry. Return None if all of them run."""
     given = steps_given(execution, scope, segment)
     if program.step_sets[segment].isdisjoint(given):
         return None
@@ -772,7 +794,7 @@ def steps_left(execution: Execution, program: Program, scope: Scope, segment: in
 
 
 def size_of(program: Program, attempt: Attempt) -> ResourceSize | None:
-    """What is reserved for an attempt; None: it takes a slot."""
+    """Return the resources to reserve for an attempt, or None if it uses a worker slot."""
     requested = program.resources[attempt.segment]
     if requested is None:
         return None
@@ -782,17 +804,17 @@ def size_of(program: Program, attempt: Attempt) -> ResourceSize | None:
 
 
 def has_next_step(execution: Execution) -> bool:
-    """A queued task, a running task, a timer or a declared wait."""
+    """Return whether the execution has a queued task, a running task, a timer or a declared wait."""
     return execution.active > 0 or (execution.parked > 0 and not execution.ending)
 
 
 def executions_without_next_step(state: State) -> int:
-    """Must be 0 at all times."""
+    """Return the number of stuck executions, which must always be 0."""
     return sum(not has_next_step(execution) for execution in state.executions.values())
 
 
 def values_of(execution: Execution) -> Iterator[bytes]:
-    """Every value that an execution without open attempts holds."""
+    """Yield every value of an execution that has no open attempts."""
     yield from execution.outputs.values()
     for value in (execution.context, execution.shared):
         if value is not None:
@@ -805,7 +827,7 @@ def values_of(execution: Execution) -> Iterator[bytes]:
 
 
 def spawn_values(progress: SavedLoopProgress) -> tuple[bytes, ...]:
-    """The values of its spawn."""
+    """Return the items and the carry of a saved loop's `spawn`."""
     return () if progress.spawn is None else (*progress.spawn.items, progress.spawn.carry or b"")
 
 
@@ -822,7 +844,7 @@ def _saved_values(scope: Scope) -> Iterator[bytes]:
 
 
 def decrement_count(counts: dict[str, int], key: str) -> None:
-    """One less; those at zero have no entry."""
+    """Decrement a count, and remove its entry at zero."""
     left = counts[key] - 1
     if left:
         counts[key] = left
@@ -831,7 +853,7 @@ def decrement_count(counts: dict[str, int], key: str) -> None:
 
 
 def held_bytes(execution: Execution) -> int:
-    """Bytes of values that an execution holds, counted anew."""
+    """Recompute the total size of an execution's values."""
     total = len(execution.context or b"") + len(execution.shared or b"")
     total += sum(len(payload) for queue in (execution.signals or {}).values() for payload in queue)
     total += sum([approval.size for approval in execution.closed or ()])
@@ -850,5 +872,5 @@ def held_bytes(execution: Execution) -> int:
 
 
 def partial_body_bytes(scope: LoopBody) -> int:
-    """Bytes of values of a body that has nothing open."""
+    """Return the total size of the values in a loop body that has no open attempts."""
     return sum(map(len, scope.outputs.values())) + sum(map(len, _saved_values(scope)))

@@ -1,11 +1,13 @@
-"""Replicated tables, each declared once: rows in memory, `live.db`, snapshots and backups follow from it.
+"""Declarations of replicated tables. One declaration covers memory, `live.db`, snapshots and backups.
 
     NOTES = Table("notes", "tenant TEXT, name TEXT, row BLOB", Rows[tuple[str, str], Note], home="tenant")
 
-A table has a **home**: `cluster`, `tenant`, or `slice` (of the hash of an execution's id, or of a key). By it the state
-can be split. Names of tables and columns, and how a row is encoded, are the format on disk and of snapshots. A version
-refuses rows of a table that it does not know: one that is new stays empty until all members speak the feature level of
-the commands that write to it.
+A table's `home` says how it can be partitioned: `cluster`, `tenant`, or `slice` (by the hash of an execution id or a
+key).
+
+Table names, column names and row encodings are the format on disk and in snapshots. A version rejects rows of a table
+that it does not know. So a new table stays empty until all members support the feature level of the commands that write
+to it.
 """
 
 from __future__ import annotations
@@ -54,60 +56,66 @@ class Rows(dict[K, R]):
         self.changed[key] = None
 
     def drop(self, key: K) -> R | None:
-        """Take a row out; None: there was none."""
+        """Remove and return a row, or return None if there is none."""
         row = self.get(key)
         if row is not None:
             del self[key]
         return row
 
     pop = popitem = clear = update = setdefault = __ior__ = None  # type: ignore[assignment]
-    """Those of dict would tell the store nothing."""
+    """The `dict` methods above are disabled, because they would bypass change tracking."""
 
     def load(self, rows: Iterable[tuple[K, R]]) -> None:
-        """From the store, into an empty table; whoever keeps something beside the rows computes it here."""
+        """Load rows from the store into an empty table. Subclasses rebuild their indexes here."""
         super().update(rows)
 
     def timers(self, now: float) -> Iterable[Sequence[TimerSet]]:
-        """Moments that a new leader is to be told of, by `ROW_TIMER` (effects.py): those that come soon first. The
-        table changes while they are taken: each part is found within a millisecond, and may be empty."""
+        """Yield batches of the `ROW_TIMER` timers that a new leader must set, those due soon first.
+
+        The table may change between batches. Each batch must take under a millisecond to find, and may be empty.
+        """
         return ()
 
     def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
-        """The workflows that rows of this tenant start, each with what people call the row."""
+        """Return the workflows that this tenant's rows start, each with a description of the row."""
         return ()
 
     def dependents_of(
         self, package: PackageDescription, others: PackageCatalog
     ) -> Iterable[tuple[str, str, str]]:
-        """(tenant, what people call such a row, its name) of those that the other packages would not do for."""
+        """Return the rows that need `package` and could not use one of `others`, as (tenant, kind of row, name)."""
         return ()
 
     def referred_payloads(self) -> Iterable[Iterable[bytes]]:
-        """Of each row, those that it refers to, each once (payloads.py)."""
+        """Return the payloads that each row refers to, without duplicates within a row."""
         return ()
 
     def reset_after_recovery(self) -> None:
-        """Part of `apply`: the cluster goes on from a copy, or from one voter's log. What came after that is not known,
-        and may have happened."""
+        """Handle a restore from a copy, or a recovery from one voter's log. This runs inside `apply`.
+
+        Later changes may have happened, but are lost.
+        """
 
     def workflow_deleted(self, key: str) -> None:
-        """Part of `apply`, for tables of features: the workflow with this `tenants.key_of` is gone."""
+        """Handle the deletion of the workflow with this `tenants.key_of`. `apply` calls this on feature tables."""
 
     def voter_revoked(self) -> None:
-        """Part of `apply`: what was on the disk of a node that may vote is in other hands."""
+        """Handle the revocation of a voter, whose disk must be treated as compromised. This runs inside `apply`."""
 
     def check_invariants(self) -> None:
-        """Raise AssertionError where the table contradicts itself."""
+        """Raise `AssertionError` if the table is inconsistent."""
 
 
 class PackedRows(Rows[K, R]):
-    """Very many rows, few of them in use: each is kept as msgpack, in a fifth of the memory, and decoded whenever
-    somebody looks at it."""
+    """Rows that are held as msgpack and decoded on each access, which takes a fifth of the memory.
+
+    Use this for large tables in which few rows are in use.
+    """
 
     __slots__ = ()
 
     decoder: ClassVar[msgspec.msgpack.Decoder[Any]]
-    """Of a row."""
+    """The decoder for one row."""
 
     def __getitem__(self, key: K) -> R:
         row: R = self.decoder.decode(cast(bytes, super().__getitem__(key)))
@@ -117,29 +125,29 @@ class PackedRows(Rows[K, R]):
         super().__setitem__(key, cast(R, encode(row)))
 
     def __iter__(self) -> Iterator[K]:
-        """With an own one, `dict(rows)` asks for each row, too."""
+        """Iterate over the keys. Overriding this makes `dict(rows)` decode each row through `__getitem__`."""
         return super().__iter__()
 
     def get(self, key: K) -> R | None:  # type: ignore[override]
-        """See dict."""
+        """Return the decoded row, or None."""
         packed = super().get(key)
         return None if packed is None else self.decoder.decode(cast(bytes, packed))
 
     def items(self) -> ItemsView[K, R]:  # type: ignore[override]
-        """See dict."""
+        """Return a view of the keys and decoded rows."""
         return ItemsView(self)
 
     def values(self) -> ValuesView[R]:  # type: ignore[override]
-        """See dict."""
+        """Return a view of the decoded rows."""
         return ValuesView(self)
 
     def load(self, rows: Iterable[tuple[K, R]]) -> None:
-        """See Rows."""
+        """Load rows from the store, and encode them."""
         super().load((key, cast(R, encode(row))) for key, row in rows)
 
 
 class SqliteTable:
-    """A table as sqlite has it. The first `keys` columns are its key."""
+    """The SQLite schema and statements of a table. The first `keys` columns are its primary key."""
 
     def __init__(
         self,
@@ -152,8 +160,12 @@ class SqliteTable:
         is_big: bool = False,
         order: str = "",
     ) -> None:
-        """`is_copied`: backups have it. `is_big`: rows of many KB, which sqlite keeps better beside the keys.
-        `order`: of the rows in memory; without it, that of the keys."""
+        """Build the SQL statements.
+
+        - `is_copied`: Backups include the table.
+        - `is_big`: Rows have many kilobytes, so SQLite should store them apart from the key index.
+        - `order`: The order of the rows in memory. The default is key order.
+        """
         named = [column.split(" ")[0] for column in columns.split(", ")]
         key = ", ".join(named[:keys])
         self.name = name
@@ -174,12 +186,15 @@ class SqliteTable:
 
 
 class Table(SqliteTable, Generic[T]):
-    """Rows by key. The column `row` has a row as msgpack; without one, the columns behind the key are its fields."""
+    """A replicated table of rows by key.
+
+    A column named `row` holds the whole row as msgpack. Otherwise, the columns after the key are the row's fields.
+    """
 
     def __init__(
         self, name: str, columns: str, rows: type[T], *, home: Home, at: str = "", **options: Any
     ) -> None:
-        """`at`: where the state has the rows, if a part of it owns them."""
+        """Declare a table. `at` is the attribute path of the rows in `State`; without it, they are in `State.more`."""
         key, kind = _types(rows)
         super().__init__(name, columns, home=home, keys=len(get_args(key)) or 1, **options)
         self.rows = rows
@@ -189,26 +204,26 @@ class Table(SqliteTable, Generic[T]):
         self._decode = msgspec.msgpack.Decoder(kind).decode if self.has_blob else None
 
     def of(self, state: State) -> T:
-        """The rows in a state."""
+        """Return this table's rows in a state."""
         return cast(T, self._get(state))
 
     def _feature_rows(self, state: State) -> Any:
         return state.more[self.name]
 
     def pack(self, row: Any) -> Columns:
-        """The columns behind the key."""
+        """Convert a row to its non-key columns."""
         if self.has_blob:
             return (encode(row),)
         return astuple(row) if isinstance(row, Struct) else (row,)
 
     def unpack(self, columns: Columns) -> Any:
-        """The row of such columns."""
+        """Convert the non-key columns to a row."""
         if self._decode is not None:
             return self._decode(columns[0])
         return self._kind(*columns)
 
     def take(self, state: State) -> tuple[list[Columns], list[Columns]]:
-        """(rows to put, keys to delete) since the last call."""
+        """Return (rows to write, keys to delete) for the changes since the last call."""
         rows = self.of(state)
         if not rows.changed:
             return [], []
@@ -220,7 +235,7 @@ class Table(SqliteTable, Generic[T]):
         return put, [key for key in changed if key not in rows]
 
     def load(self, state: State, found: Iterable[Columns]) -> None:
-        """Rows of `select`, into an empty state."""
+        """Load the result of `select` into an empty state."""
         keys = self.keys
         if keys == 1:
             self.of(state).load((columns[0], self.unpack(columns[1:])) for columns in found)
@@ -242,7 +257,7 @@ class SingleRowTable(SqliteTable):
         self._decode: Callable[[bytes], object] = msgspec.msgpack.Decoder(kind).decode
 
     def take(self, state: State) -> tuple[list[Columns], list[Columns]]:
-        """(the row, nothing)"""
+        """Return (rows to write, keys to delete): the row unless it has the default value, and no keys."""
         value = self._get(state)
         if value == self._default:
             return [], []
@@ -251,18 +266,18 @@ class SingleRowTable(SqliteTable):
         return [(1, *(astuple(value) if isinstance(value, Struct) else (value,)))], []
 
     def load(self, state: State, found: Iterable[Columns]) -> None:
-        """The row of `select`, if there is one."""
+        """Load the row that `select` returned, if there is one."""
         for _, *columns in found:
             value = self._decode(columns[0]) if self.has_blob else self._kind(*columns)
             setattr(attrgetter(self._owner)(state) if self._owner else state, self._name, value)
 
 
 def _intern_key(key: Columns) -> Columns:
-    """The same key, of texts that are in memory once: tenants and names are in many keys."""
+    """Intern the strings of a key, because tenants and names appear in many keys."""
     return tuple([intern(part) if type(part) is str else part for part in key])
 
 
 def _types(rows: Any) -> tuple[Any, Any]:
-    """(key, row) of `Rows[key, row]`, or of a class made of it."""
+    """Return the (key, row) types of `Rows[key, row]` or of a subclass."""
     key, row = get_args(rows) or get_args(rows.__orig_bases__[0])
     return key, row

@@ -1,10 +1,11 @@
-"""Executions that have ended, as tables: SQL, where time goes, which paths are taken, goals, export.
+"""Analytics on ended executions: SQL, time breakdowns, path analysis, SLOs and exports.
 
-Every node that holds the history makes Parquet files of it, in processes of low priority (ADR 0052). Read `schema.py`
-first, then node/inquiry.py.
+Every node that stores the history converts it to Parquet files, in low-priority processes (ADR 0052). Read `schema.py`
+first, then node/analytics_query.py.
 
-    making/    a record of the history becomes rows; pure
-    store/     the files of one node: taken over, merged, checked, dropped
-    process/   the processes that write and read them; only they import DuckDB
-    insights/, goals/, saved/, exchange/    what is built on the tables
+    row_builders/    pure functions that convert history records into rows
+    store/           one node's files: ingestion, compaction, verification and retention
+    process/         the child processes that read and write the files; only they import DuckDB
+
+`insights/`, `slos/`, `saved_queries/` and `exchange/` are built on the tables.
 """

@@ -1,4 +1,4 @@
-"""What anybody may ask of the tables in their own words, and all kinds of inquiry that this version knows."""
+"""The analytics queries for user SQL and the workflow list, and the decoder for all analytics query types."""
 
 from __future__ import annotations
 
@@ -25,7 +25,11 @@ Params = dict[str, Param | list[Param]]
 
 
 class SqlResult(Struct, frozen=True):
-    """`columns`: (name, type). `rows`: JSON, an array of arrays. Times are texts, as in the API; intervals seconds."""
+    """The result of a SELECT statement.
+
+    `columns` has (name, type) pairs, and `rows` is a JSON array of arrays. Times are strings, as in the API, and
+    intervals are seconds.
+    """
 
     columns: list[tuple[str, str]]
     rows: bytes
@@ -33,7 +37,11 @@ class SqlResult(Struct, frozen=True):
 
 
 class Select(AnalyticsQuery[SqlResult], frozen=True):
-    """Raises RequestInvalid, and TooLarge above `rows_max`. `params`: what `$name` stands for; others do no harm."""
+    """Runs a user's SELECT statement.
+
+    `params` has the values of the `$name` parameters, and unused ones are ignored. Raises RequestInvalid, or TooLarge
+    for more than `rows_max` rows.
+    """
 
     sql: str
     rows_max: int = limits.answer_rows_max
@@ -51,7 +59,7 @@ class Select(AnalyticsQuery[SqlResult], frozen=True):
 
 
 class WorkflowExtent(Struct, frozen=True):
-    """What the tables have of one workflow: `since` and `until` are the first and the last end."""
+    """The number of a workflow's executions in the tables, with their first and last end time."""
 
     tenant: str
     workflow: str
@@ -61,7 +69,7 @@ class WorkflowExtent(Struct, frozen=True):
 
 
 class ListAnalyticsWorkflows(AnalyticsQuery[list[WorkflowExtent]], frozen=True, tag="ListWorkflows"):
-    """Those with the most executions, without trials."""
+    """Lists the workflows with the most executions, excluding test runs."""
 
     limit: int = 1000
 
@@ -87,7 +95,7 @@ def _decoder() -> msgspec.msgpack.Decoder[Any]:
 
 
 def decode_analytics_query(encoded: bytes | msgspec.Raw) -> AnalyticsQuery[Any]:
-    """Raises Unavailable for one of a later version."""
+    """Decode an analytics query. Raises Unavailable if its type comes from a newer version."""
     try:
         query: AnalyticsQuery[Any] = _decoder().decode(encoded)
     except msgspec.MsgspecError as error:

@@ -1,4 +1,7 @@
-"""/v1/analytics: SQL, the tables and their columns, and how they are on each voter. The folders below have the rest."""
+"""Routes under /v1/analytics for SQL, the table schema and each voter's status.
+
+The sub-packages define the other routes.
+"""
 
 from __future__ import annotations
 
@@ -51,8 +54,11 @@ TAG_ABOUT: Final = "Executions that have ended, as tables: SQL, where time goes,
 
 
 class SqlBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/analytics/sql`: one SELECT in the dialect of DuckDB; `params` has what `$name` stands for.
-    `all_tenants` needs a role that holds for all."""
+    """The request body of `POST /v1/analytics/sql`.
+
+    `sql` is one SELECT statement in the DuckDB dialect, and `params` has the values of its `$name` parameters.
+    `all_tenants` requires a role that applies to all tenants.
+    """
 
     sql: Annotated[str, Meta(max_length=limits.query_chars_max)]
     all_tenants: bool = False
@@ -69,7 +75,10 @@ class SqlBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource="Some",
 )
 async def run_sql(call: Call) -> AnyReply:
-    """One SELECT of the tables `executions`, `steps` and `waits`, which have the rows that the caller may read."""
+    """Run one SELECT statement on the tables `executions`, `steps` and `waits`.
+
+    The tables contain only the rows that the caller may read.
+    """
     call.query()
     body = await call.read(SqlBody)
     select = Select(body.sql.removeprefix("\ufeff"), params=body.params)
@@ -87,7 +96,7 @@ async def run_sql(call: Call) -> AnyReply:
     problems=(400,),
 )
 async def get_tables(call: Call) -> AnyReply:
-    """The tables, with the type and the meaning of each column."""
+    """List the analytics tables, with the type and description of each column."""
     call.query()
     tables = [
         {"name": table.name, "about": table.about, "columns": [column._asdict() for column in table.columns]}
@@ -105,7 +114,7 @@ async def get_tables(call: Call) -> AnyReply:
     resource="Some",
 )
 async def get_workflows(call: Call) -> AnyReply:
-    """The workflows and imported logs that the tables have executions of: the thousand with the most."""
+    """List the workflows and imported logs in the tables, up to the 1,000 with the most executions."""
     call.query()
     found = await query_analytics(call, ListAnalyticsWorkflows())
     workflows = [
@@ -128,7 +137,7 @@ async def get_workflows(call: Call) -> AnyReply:
     problems=(400, 503),
 )
 async def get_status(call: Call) -> AnyReply:
-    """How the tables are on each voter: how far they go, their size, gaps, and files that were set aside."""
+    """Get the status of each voter's tables: freshness, size, gaps and quarantined files."""
     call.query()
     tables = tables_of(call)
     voters = await asyncio.gather(*[_status_object(tables, voter) for voter in await tables.voters()])

@@ -1,4 +1,4 @@
-"""What all routes of analytics share: the period that is asked for, and the tables."""
+"""Helpers that all analytics routes share: period parameters and access to the tables."""
 
 from __future__ import annotations
 
@@ -29,14 +29,17 @@ GAP: Final = object_of({"since": TIME, "until": TIME, "why": TEXT, "text": TEXT}
 
 
 def tables_of(call: Call) -> AnalyticsQueryRouter:
-    """Of the node that is called."""
+    """Return the query router of the node that received the call."""
     return call.node.service(AnalyticsService).tables
 
 
 def parse_period(
     values: QueryParameters, *, workflow: str = "", last_s: float = DEFAULT_PERIOD_S
 ) -> tuple[float, float]:
-    """(since, until) of PERIOD; the end is inf where none is given. An imported log is taken whole. Raises ApiError."""
+    """Return (since, until) from the `PERIOD_PARAMETERS` of a request. Raises ApiError.
+
+    `until` defaults to infinity. For an imported log, the default period covers the whole log.
+    """
     if "last" in values and "since" in values:
         raise invalid_query("last", "and `since` both say where the period begins; give one of them")
     until = parse_time_parameter("until", values["until"]) if "until" in values else math.inf
@@ -54,11 +57,10 @@ def parse_period(
 
 
 def parse_time_parameter(name: str, text: str) -> float:
-    """Raises ApiError."""
+    """Parse a date or time into a Unix timestamp. The default zone is UTC. Raises ApiError."""
     try:
-        parsed = parse_iso_datetime(
-            text.strip().replace(" ", "+") if "T" in text else text
-        )  # a + that was not escaped
+        # An unescaped + arrives as a space.
+        parsed = parse_iso_datetime(text.strip().replace(" ", "+") if "T" in text else text)
         return (parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
         raise invalid_query(
@@ -67,7 +69,7 @@ def parse_time_parameter(name: str, text: str) -> float:
 
 
 def parse_duration_parameter(name: str, text: str) -> float:
-    """Raises ApiError."""
+    """Parse a positive duration with a unit into seconds. Raises ApiError."""
     try:
         seconds = parse_duration_or_days(text.strip()) / 1e9
     except DurationInvalid as error:

@@ -1,5 +1,7 @@
-"""What every node does for analytics: it keeps its tables, if it has a history, and ends processes that nobody
-needs."""
+"""The analytics background service, which runs on every node.
+
+It maintains the tables if the node stores the history, and stops idle processes.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +23,11 @@ A = TypeVar("A")
 
 
 class AnalyticsService(AnalyticsQueryService):
-    """Puts together what works in the background."""
+    """Creates and runs the background components of analytics."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """No process is started yet. Raises sqlite3.Error."""
+        """Create the service without starting any process. Raises sqlite3.Error."""
         return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
@@ -35,11 +37,11 @@ class AnalyticsService(AnalyticsQueryService):
         self.steps = AnalyticsStepHandler(self.tables)
 
     async def run_query(self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
-        """See HasTables."""
+        """Run a query on this node or on another voter."""
         return await self.tables.run_query(query, scope)
 
     async def run(self) -> None:
-        """See Part."""
+        """Run the background tasks until cancelled."""
         tables = self.tables
         async with asyncio.TaskGroup() as tasks:
             if tables.ingestion is not None and tables.replicator is not None:
@@ -52,13 +54,13 @@ class AnalyticsService(AnalyticsQueryService):
                 await tables.readers.stop_idle(asyncio.get_running_loop().time() - IDLE_S)
 
     async def close(self) -> None:
-        """Ends the processes."""
+        """Stop the reader and ingester processes."""
         await self.tables.readers.close()
         if self.tables.ingestion is not None:
             await self.tables.ingestion.close()
 
     def figures(self) -> Mapping[str, Any]:
-        """See Part."""
+        """Return the current metric values. A node without tables has none."""
         tables, ingestion, coordinator = self.tables, self.tables.ingestion, self.tables.node.coordinator
         if ingestion is None or coordinator is None:
             return {}

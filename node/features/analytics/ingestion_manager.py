@@ -1,6 +1,7 @@
-"""A node keeps its tables up to date: it tells its keeper what to do, and tells the history what has been taken over.
+"""Keeps a node's analytics tables up to date.
 
-A node on which nothing ends has no keeper, but for a moment every few hours.
+The manager sends jobs to the ingester process, and reports to the history which executions were ingested. On a node
+where no executions end, the ingester only runs briefly every few hours.
 """
 
 from __future__ import annotations
@@ -37,24 +38,30 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 INGEST_EVERY_S: Final = 10.0
-"""So long what has ended waits for others, unless somebody asks; or a quarter of `history_keep_s`."""
+"""How long ended executions are batched before ingestion, unless a query needs them sooner.
+
+The delay is at most a quarter of `history_keep_s`.
+"""
 START_AFTER_S: Final = 60.0
-"""The same while there is no keeper, which takes a second to start; or until START_AT executions wait."""
+"""The batching delay while the ingester, which takes a second to start, is not running.
+
+It no longer applies once `START_AT_EXECUTIONS` executions are waiting.
+"""
 START_AT_EXECUTIONS: Final = 5000
 MAINTENANCE_EVERY_S: Final = 6 * 3600.0
-"""And after each time that something was taken over."""
+"""The interval between maintenance jobs. Maintenance also runs after each ingested batch."""
 JOB_S_MAX: Final = 300.0
-"""A keeper that takes longer is stuck, and is killed."""
+"""An ingester that takes longer than this for one job is considered stuck, and is killed."""
 _INGESTER_BYTES_MAX: Final = 2 * limits.query_memory_bytes_max
 _RETRY_S: Final = 3.0
 _RETRY_S_MAX: Final = 300.0
 
 
 class IngestionManager:
-    """Owner of the keeper of a node that has a history. One chore at a time."""
+    """Controls the ingester process of a node that stores the history. Runs one job at a time."""
 
     def __init__(self, folder: Path, cluster_id: str, coordinator: Coordinator) -> None:
-        """Before the first flush. Raises sqlite3.Error."""
+        """Create the manager, which must happen before the first flush. Raises sqlite3.Error."""
         self.folder = folder
         self._cluster_id = cluster_id
         self._coordinator = coordinator
@@ -63,16 +70,16 @@ class IngestionManager:
         self._job_lock = asyncio.Lock()
         self._wakeup = asyncio.Event()
         self._is_requested = False
-        self._ingest_attempted = asyncio.Event()  # replaced after each try
-        self._reader_start_times: list[float] = []  # when those began that are under way
+        self._ingest_attempted = asyncio.Event()  # Replaced after each attempt.
+        self._reader_start_times: list[float] = []  # One entry for each read in progress.
         self.bytes = 0
         self.ingested_total = 0
         self.problem = ""
-        """Why the last chore has failed."""
+        """The error message of the last job, if it failed."""
         self.copy_request = 0
         known, needs_repair = self._inspect_catalog()
         self.is_open = (known == cluster_id and not needs_repair) or not (folder / CATALOG_FILE).exists()
-        """False: the catalog is not to be read before the keeper has made it again."""
+        """Whether the catalog may be read. If False, the ingester has to rebuild it first."""
         self._maintenance_at = time.monotonic() + (
             MAINTENANCE_EVERY_S if self.is_open and not known else START_AFTER_S
         )
@@ -90,7 +97,7 @@ class IngestionManager:
             return "", False
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Ingest executions and maintain the parts until cancelled."""
         loop = asyncio.get_running_loop()
         waits_since, pause_s = math.inf, _RETRY_S
         while True:
@@ -131,13 +138,13 @@ class IngestionManager:
                 await self.ingester.stop()
 
     async def _drain_backlog(self) -> None:
-        """Until little is left: under load something always is."""
+        """Ingest until the backlog is small. Under load it never becomes empty."""
         has_more = True
         while has_more:
             try:
                 await self.ingest_batch()
             except ThaiyyalError:
-                await self.run_job(jobs.MaintainParts())  # on a full disk it may make room
+                await self.run_job(jobs.MaintainParts())  # This may free space on a full disk.
                 raise
             self._notify_waiters()
             backlog = self._stores.analytics_backlog
@@ -152,8 +159,9 @@ class IngestionManager:
         self._ingest_attempted = asyncio.Event()
 
     async def ingest_batch(self) -> None:
-        """One piece. Raises ThaiyyalError and sqlite3.Error."""
-        async with self._job_lock:  # its notes are released before the next piece is looked for
+        """Ingest one batch from the history. Raises ThaiyyalError or sqlite3.Error."""
+        # A batch's backlog entries are released before the next batch is selected.
+        async with self._job_lock:
             backlog = self._stores.analytics_backlog
             if backlog or not self.is_open:
                 done = await self._run_job(jobs.IngestBatch(backlog.older_below, backlog.lost))
@@ -162,7 +170,7 @@ class IngestionManager:
                 await self._rescan_if_requested(done)
 
     async def run_job(self, job: IngesterJob[T]) -> T:
-        """Raises ThaiyyalError, and sqlite3.Error."""
+        """Run a job in the ingester and return its result. Raises ThaiyyalError or sqlite3.Error."""
         async with self._job_lock:
             done = await self._run_job(job)
             await self._rescan_if_requested(done)
@@ -189,7 +197,7 @@ class IngestionManager:
             async with work_folder(self.folder) as work:
                 result = await self.ingester.run_job(IngesterRequest(job, context, str(work)), JOB_S_MAX)  # type: ignore[arg-type]
             if result.failure is not None:
-                await self.ingester.stop()  # its database may be of no use any more
+                await self.ingester.stop()  # Its database may be unusable now.
                 raise deserialize_error(result.failure)
         except ThaiyyalError as error:
             if not isinstance(error, StoreDamaged) or not isinstance(job, jobs.AdoptPart):
@@ -211,9 +219,9 @@ class IngestionManager:
         self._wakeup.set()
 
     async def catch_up(self) -> None:
-        """Until what is in history.db now was taken over, as far as one piece goes; or until that has failed."""
+        """Wait until the executions now in history.db are ingested, up to one batch, or until that fails."""
         before = self.ingested_total + self._stores.analytics_backlog.executions
-        for _ in range(2):  # one that is under way may have begun too early
+        for _ in range(2):  # A batch that is already running may have started too early.
             backlog = self._stores.analytics_backlog
             if (
                 self.is_open
@@ -226,7 +234,7 @@ class IngestionManager:
 
     @contextlib.contextmanager
     def reading(self) -> Iterator[None]:
-        """No file that the catalog names meanwhile is deleted."""
+        """Prevent the deletion of any file that the catalog lists while the block runs."""
         started_at = time.time()
         self._reader_start_times.append(started_at)
         try:
@@ -235,7 +243,7 @@ class IngestionManager:
             self._reader_start_times.remove(started_at)
 
     async def read(self, read_catalog: Callable[[PartCatalog], T]) -> T:
-        """In a thread. Raises Unavailable."""
+        """Call a function with the catalog in a thread, and return its result. Raises Unavailable."""
 
         def read() -> T:
             with PartCatalog.read(self.folder) as catalog:
@@ -249,7 +257,7 @@ class IngestionManager:
         raise Unavailable("the catalog of analytics is being made again; ask again in a moment")
 
     async def request_catalog_check(self, error: Exception) -> None:
-        """The next keeper looks at it before anything else."""
+        """Restart the ingester if the error suggests a damaged catalog. A new ingester checks the catalog first."""
         if not isinstance(error, sqlite3.OperationalError) and self.is_open:
             self.is_open = False
             async with self._job_lock:
@@ -257,14 +265,17 @@ class IngestionManager:
             self._request_ingest()
 
     def complete_until(self, applied_until: float) -> float:
-        """`applied_until`: everything that has ended by then was applied here."""
+        """Return the time up to which all ended executions have been ingested.
+
+        Every execution that ended by `applied_until` has been applied on this node.
+        """
         first = next((each for each in self._stores.all_ended_in_memory() if not each.rewritten_at), None)
         unwritten = math.inf if first is None else first.execution.finished_at
         waiting = min(unwritten, self._stores.analytics_backlog.since)
         return min(applied_until, waiting - 0.001)
 
     def gaps(self) -> list[DataGap]:
-        """Beside those of the catalog."""
+        """Return the gaps that the catalog does not list."""
         backlog, gap = self._stores.analytics_backlog, self._stores.gap
         gaps = [DataGap(0.0, backlog.older_until, "taking_over")] if backlog.older_below else []
         gaps += [DataGap(*backlog.lost, "not_taken")] if backlog.lost else []
@@ -273,7 +284,7 @@ class IngestionManager:
         )
 
     async def scrub(self) -> None:
-        """Afterwards no file has a fact of what was sealed since. Raises ThaiyyalError."""
+        """Remove from all files the facts of executions that were encrypted after ingestion. Raises ThaiyyalError."""
         if not await self.read(lambda catalog: catalog.has_facts()):
             return
         try:
@@ -285,5 +296,5 @@ class IngestionManager:
             raise Unavailable(f"history.db could not be written: {error}; look at the disk") from error
 
     async def close(self) -> None:
-        """Ends the keeper."""
+        """Stop the ingester."""
         await self.ingester.stop()

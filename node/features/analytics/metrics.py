@@ -1,4 +1,4 @@
-"""Of the tables of one node; `background.py` counts them."""
+"""Metrics of one node's analytics tables. `background.py` supplies the values."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Voters give each other the parts that they lack: a new one those from before its history, any one what it has lost.
+"""Copies missing parts between voters.
 
-Each compares with the others when it has become a voter, when something is missing, and once a day. A part is checked
-by its hashes and its counts of rows, and only those of its executions are taken that are not here.
+A new voter gets the parts that are older than its history, and any voter gets the parts that it has lost. A node
+compares its parts with those of the others when it becomes a voter, when data is missing, and once a day. Each copied
+part is verified by its hashes and row counts, and only the executions that this node lacks are added.
 """
 
 from __future__ import annotations
@@ -48,28 +49,28 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class VoterInventory(Struct, frozen=True):
-    """What a voter has (`Catalog.days`), and knows that it lacks."""
+    """A voter's totals for each day (`PartCatalog.days`), and the periods that it knows to be missing."""
 
     days: dict[int, tuple[int, float]]
     coverage: TableCoverage
-    is_taking_over: bool  # or copying: it is about to have more
+    is_taking_over: bool  # True while ingesting or copying is about to add more.
 
 
 class PartFileRequest(Struct, frozen=True):
-    """Of a valid part."""
+    """A request for one table's file of a valid part."""
 
     part: PartName
     table: Literal["executions", "steps", "waits"]
 
 
 class PartReplicator:
-    """Both sides, on a node that has a history."""
+    """Fetches missing parts and serves this node's parts. Runs on nodes that store the history."""
 
     def __init__(self, node: NodeContext, coordinator: Coordinator, ingestion: IngestionManager) -> None:
         self._node = node
         self._coordinator = coordinator
         self._ingestion = ingestion
-        self._missing: set[int] = set()  # days that are being copied
+        self._missing: set[int] = set()  # The days that are being copied.
         self._wakeup = asyncio.Event()
         self._is_requested = False
         self._first_comparison = asyncio.Event()
@@ -80,7 +81,10 @@ class PartReplicator:
         node.calls.serve_stream(FILE_METHOD, self._on_file)
 
     def gaps(self) -> list[DataGap]:
-        """What is on its way; and what a snapshot has passed over, until another voter has said what it has of that."""
+        """Return the periods that still have to be copied.
+
+        A period that a snapshot skipped counts as a gap until another voter has reported what it has for that period.
+        """
         missing, skipped = self._missing, self._coordinator.stores.skipped
         gaps = [DataGap(min(missing) * DAY_S, (max(missing) + 1) * DAY_S, "copying")] if missing else []
         if skipped is not None and skipped != self._recovered_period and self._other_voters():
@@ -88,7 +92,7 @@ class PartReplicator:
         return gaps
 
     async def wait_for_first_comparison(self) -> None:
-        """Until `gaps` knows what the others have, for the first time."""
+        """Wait until `gaps` reflects a first comparison with the other voters."""
         if not self._first_comparison.is_set() and self._other_voters():
             self._is_requested = True
             self._wakeup.set()
@@ -99,7 +103,7 @@ class PartReplicator:
         return voters - {own} if own in voters or own in self._node.learners() else frozenset()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Compare and copy parts until cancelled."""
         loop = asyncio.get_running_loop()
         due_at, pause_s = loop.time() + _INITIAL_DELAY_S, _INITIAL_DELAY_S
         compared: frozenset[str] = frozenset()
@@ -124,7 +128,7 @@ class PartReplicator:
             due_at = loop.time() + (COMPARE_EVERY_S if succeeded else pause_s)
 
     async def _compare(self, others: list[str]) -> bool:
-        """False: it is to be done again soon."""
+        """Copy missing parts from the other voters. Return False if this should be retried soon."""
         compared: list[TableCoverage] = []
         skipped, request = self._coordinator.stores.skipped, self._ingestion.copy_request
         for other in others:
@@ -147,7 +151,7 @@ class PartReplicator:
 
     @contextlib.contextmanager
     def _log_errors(self, other: str) -> Iterator[None]:
-        """A voter that is down is no news, unless something was on its way."""
+        """Log and suppress copy errors. An unreachable voter causes a warning only if a copy is pending."""
         try:
             yield
         except (ThaiyyalError, sqlite3.Error, msgspec.MsgspecError, zlib.error) as error:
@@ -160,14 +164,16 @@ class PartReplicator:
         return catalog.coverage(coordinator.cluster_clock.now(), coordinator.settings.analytics_keep_s)
 
     async def _compare_with(self, other: str) -> TableCoverage | None:
-        """None: this node or that one is still to get some from its history."""
+        """Copy missing parts from one voter, and return its coverage.
+
+        Return None if either node still has to ingest executions from its history.
+        """
         ingestion, coordinator = self._ingestion, self._coordinator
         response = await self._node.calls.call(other, DAYS_METHOD, b"", timeout_s=_CALL_TIMEOUT_S)
         theirs = msgspec.msgpack.decode(response, type=VoterInventory)
         now, keep_s = coordinator.cluster_clock.now(), coordinator.settings.analytics_keep_s
-        before = ingestion.complete_until(
-            coordinator.state.now + 1e-3
-        )  # what has ended since is on its way here
+        # Executions that ended later will be ingested locally.
+        before = ingestion.complete_until(coordinator.state.now + 1e-3)
         is_catching_up = (
             bool(ingestion.gaps()) or coordinator.stores.analytics_backlog.since < now - _LAG_S_MAX
         )
@@ -175,7 +181,7 @@ class PartReplicator:
             lambda catalog: (catalog.days(), catalog.first_day(now, keep_s))
         )
         days = [day for day, sums in theirs.days.items() if day >= first_day and ours.get(day) != sums]
-        if is_catching_up:  # the newest are in the history, which is cheaper than to copy them as well
+        if is_catching_up:  # Recent days are cheaper to ingest from the history than to copy.
             days = [day for day in days if (day + 1) * DAY_S < now - coordinator.settings.history_keep_s]
         due: dict[int, list[TablePart]] = {}
         for day in sorted(days, reverse=True):
@@ -209,7 +215,10 @@ class PartReplicator:
             after = page[-1][0].name
 
     async def copy(self, other: str, part: TablePart, method: str = FILE_METHOD) -> int:
-        """A part of another node comes here; how many executions were new. Raises ThaiyyalError and sqlite3.Error."""
+        """Copy a part from another node, and return the number of new executions.
+
+        Raises ThaiyyalError or sqlite3.Error.
+        """
         async with work_folder(self._ingestion.folder) as work:
             for file in part.files:
                 path = self._ingestion.folder / work / part.file_name(file.table)
@@ -251,7 +260,7 @@ class PartReplicator:
 
 
 async def read_file_chunks(path: Path) -> AsyncGenerator[bytes, None]:
-    """Raises Unavailable."""
+    """Yield the content of a file in chunks. Raises Unavailable if it cannot be read."""
     try:
         with await _open_file(path, "rb") as file:
             while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES):

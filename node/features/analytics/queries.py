@@ -1,4 +1,4 @@
-"""What any node asks the leader: the folders below have it."""
+"""Re-exports the leader queries and mutations that the sub-packages define."""
 
 from node.features.analytics.exchange.queries import (  # noqa: F401
     DeleteImportedLogMutation,

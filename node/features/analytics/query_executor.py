@@ -1,5 +1,7 @@
-"""An inquiry is answered on this node: its tables are brought up to date as far as a moment allows, and a reader gets
-it."""
+"""Runs analytics queries on this node.
+
+The executor waits briefly for the tables to catch up, and then passes the query to a reader process.
+"""
 
 from __future__ import annotations
 
@@ -37,12 +39,12 @@ CATCH_UP_EXECUTIONS_MAX: Final = 5000
 """A query does not wait for a larger backlog, because a busy node ingests every few seconds anyway."""
 _LEADER_POSITION_TIMEOUT_S: Final = 1.0
 _APPLIED_POLL_S: Final = 0.01
-_TIME_RESOLUTION_S: Final = 0.001  # as the API tells a time
+_TIME_RESOLUTION_S: Final = 0.001  # The API reports times in milliseconds.
 _GAPS_MAX: Final = 20
 
 
 class LeaderPosition(Struct, frozen=True):
-    """How far the leader is, at a moment of cluster time."""
+    """The leader's applied index and voters at one point in cluster time."""
 
     applied_index: int
     now: float
@@ -50,7 +52,7 @@ class LeaderPosition(Struct, frozen=True):
 
 
 class VoterTableStatus(Struct, frozen=True):
-    """How the tables of one voter are. `since`: the first end in them."""
+    """The status of one voter's tables. `since` is the earliest end time of an execution in them."""
 
     freshness: Freshness
     since: float | None
@@ -78,7 +80,7 @@ class _Progress(NamedTuple):
 
 
 class EncodedQueryResult(NamedTuple):
-    """`work`: the folder in which the inquiry has worked."""
+    """An encoded query result. `work` is the query's working folder."""
 
     value: msgspec.Raw
     freshness: Freshness
@@ -86,7 +88,7 @@ class EncodedQueryResult(NamedTuple):
 
 
 async def fetch_leader_position(node: NodeContext) -> LeaderPosition | None:
-    """None: no leader says, within a second."""
+    """Return the leader's position, or None if no leader responds within a second."""
     leader = node.watch.leader_id
     if leader is None:
         return None
@@ -103,7 +105,7 @@ async def fetch_leader_position(node: NodeContext) -> LeaderPosition | None:
 async def read_without_tables(
     readers: ReaderPool, folder: Path, query: AnalyticsQuery[Any], scope: TenantScope
 ) -> AsyncIterator[EncodedQueryResult]:
-    """On any node."""
+    """Run a query that needs no tables. This works on any node."""
     async with work_folder(folder) as work:
         async with readers.acquire(scope.tenant) as reader:
             job = ReaderRequest(
@@ -120,7 +122,7 @@ def _decode_result(result: JobResponse) -> ReaderResult:
 
 
 class AnalyticsQueryExecutor:
-    """On a node that has a history."""
+    """Runs analytics queries against the local tables of a node that stores the history."""
 
     def __init__(
         self,
@@ -141,7 +143,8 @@ class AnalyticsQueryExecutor:
     async def _on_leader_position(self, caller: str, payload: bytes) -> bytes:
         coordinator = self._coordinator
         await coordinator.read_barrier()
-        is_idle = not coordinator.leader.proposer.commands_pending  # else these have their time already
+        # Commands in flight already have their timestamps.
+        is_idle = not coordinator.leader.proposer.commands_pending
         now = coordinator.cluster_clock.now() if is_idle else coordinator.state.now
         position = LeaderPosition(coordinator.replica.applied_index, now, sorted(self._node.full_voters()))
         return msgspec.msgpack.encode(position)
@@ -174,13 +177,16 @@ class AnalyticsQueryExecutor:
         is_own: bool = False,
         only_if_current: bool = False,
     ) -> AsyncIterator[EncodedQueryResult]:
-        """Run an inquiry as the current caller. Raises its errors, Forbidden, NotCurrent, Overloaded, Unavailable."""
+        """Run a query as the current caller.
+
+        Raises the query's own errors, Forbidden, TablesNotCurrent, Overloaded or Unavailable.
+        """
         caller, ingestion = current_caller(), self._ingestion
         if caller is not None and not caller.everywhere and scope.tenant != caller.tenant:
             raise Forbidden(f"{caller.subject} has a role in tenant {caller.tenant} alone")
         async with work_folder(ingestion.folder) as work:
             async with self._readers.acquire(scope.tenant, is_own=is_own) as reader:
-                both = self._catch_up(), reader.prepare()  # both end before the reader is let go
+                both = self._catch_up(), reader.prepare()  # Both finish before the reader is released.
                 progress, _ = await asyncio.gather(*both, return_exceptions=True)
                 if isinstance(progress, BaseException):
                     raise progress
@@ -244,7 +250,7 @@ class AnalyticsQueryExecutor:
         return progress
 
     async def _visible_workflows(self, scope: TenantScope) -> list[tuple[str, str]] | None:
-        """Where rules may hide some workflows: the others."""
+        """Return the (tenant, workflow) pairs that the caller may read, or None if no policy can hide any."""
         rights = self._coordinator.state.rights
         sees = (
             self._coordinator.authorizer.cross_tenant_visibility_filter()
@@ -255,14 +261,17 @@ class AnalyticsQueryExecutor:
             if not self._ingestion.is_open:
                 await self._ingestion.read(lambda catalog: None)
             return None
-        self._coordinator.authorizer.visibility_filter()  # raises for a login that is too old
+        self._coordinator.authorizer.visibility_filter()  # Raises if the login is too old.
         known = await self._ingestion.read(lambda catalog: catalog.workflows(scope.tenant))
         for tenant, workflow in dict(known).items():
-            sees(tenant, workflow)  # here, on the loop, it looks up the rules of each tenant
+            sees(tenant, workflow)  # Loads each tenant's policies here, on the event loop.
         return await asyncio.to_thread(lambda: [each for each in known if sees(*each)])
 
     async def _repair_if_damaged(self, result: JobResponse) -> bool:
-        """What was damaged is set aside, and as far as a moment allows made again."""
+        """Quarantine the damaged files that a reader reported, and wait briefly for them to be rebuilt.
+
+        Return False if the reader reported no damage.
+        """
         try:
             if result.is_catalog_damaged:
                 await self._ingestion.request_catalog_check(sqlite3.DatabaseError())
@@ -279,7 +288,7 @@ class AnalyticsQueryExecutor:
 
 
 def gaps_within(gaps: list[DataGap], since: float, until: float) -> tuple[DataGap, ...]:
-    """Oldest first; of too many the last ones are named as one."""
+    """Return the gaps that overlap a period, oldest first. If there are too many, the last ones are merged."""
     found = sorted(
         {gap for gap in gaps if gap.until >= since and gap.since <= until}, key=lambda gap: gap.since
     )

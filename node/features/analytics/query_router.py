@@ -44,7 +44,7 @@ A = TypeVar("A")
 
 QUERY_METHOD: Final = "analytics.ask"
 OUTPUT_FILE: Final = "out"
-"""The file that an inquiry leaves in its folder, to be sent behind its answer."""
+"""The name of a file that a query can write to its working folder. It is sent after the result."""
 _CHUNK_BYTES: Final = 256 * 1024
 _RESPONSE_BYTES_MAX: Final = 2 * limits.answer_bytes_max
 _IDLE_TIMEOUT_S: Final = 30.0
@@ -60,7 +60,7 @@ class _QueryRequest(Struct, frozen=True):
 
 
 class _ResponseHeader(Struct, frozen=True):
-    """The first chunk. Then come so many bytes of the answer, and then the file, if there is one."""
+    """The first chunk of a response. It is followed by `size` bytes of result, and then by the file, if any."""
 
     freshness: Freshness
     size: int
@@ -68,8 +68,10 @@ class _ResponseHeader(Struct, frozen=True):
 
 
 class AnalyticsQueryRouter:
-    """Owner of this node's files and processes. `upkeep`, `copying`: None on a node without a history, and on a
-    witness."""
+    """Routes queries to a voter, and owns this node's analytics files and processes.
+
+    `ingestion` and `replicator` are None on a witness and on a node without a history.
+    """
 
     def __init__(self, node: NodeContext) -> None:
         self.node = node
@@ -79,7 +81,7 @@ class AnalyticsQueryRouter:
         self.ingestion: IngestionManager | None = None
         self.replicator: PartReplicator | None = None
         self._executor: AnalyticsQueryExecutor | None = None
-        self._voters: list[str] = []  # as a leader has said last
+        self._voters: list[str] = []  # As last reported by a leader.
         if (coordinator := node.coordinator) is not None and not node.site.is_witness:
             self.ingestion = IngestionManager(self.folder, node.cluster_id, coordinator)
             self.replicator = PartReplicator(node, coordinator, self.ingestion)
@@ -92,8 +94,10 @@ class AnalyticsQueryRouter:
     async def run_query(
         self, query: AnalyticsQuery[A], scope: TenantScope, *, at: str = ""
     ) -> AnalyticsResult[A]:
-        """For the present caller. `at`: the voter that has to answer. Raises what the inquiry does, Forbidden,
-        Overloaded, TooLarge and Unavailable."""
+        """Run a query as the current caller. If `at` is given, only that voter is used.
+
+        Raises the query's own errors, Forbidden, Overloaded, TooLarge or Unavailable.
+        """
         response, rest = await self.run_query_with_file(query, scope, at=at)
         await rest.aclose()
         return response
@@ -101,7 +105,10 @@ class AnalyticsQueryRouter:
     async def run_query_with_file(
         self, query: AnalyticsQuery[A], scope: TenantScope, *, at: str = ""
     ) -> tuple[AnalyticsResult[A], AsyncGenerator[bytes, None]]:
-        """The same, and the file that it has left as OUT. That has to be read to its end, or closed."""
+        """Run a query like `run_query`, and also return a stream of its `OUTPUT_FILE`.
+
+        The caller must read the stream to its end or close it.
+        """
         failure: ThaiyyalError = Unavailable(
             "no voter is known here, which has the tables; try again in a moment"
         )
@@ -138,7 +145,7 @@ class AnalyticsQueryRouter:
         raise failure
 
     async def run_local_query(self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
-        """Of this voter's tables, whatever they lack: for its own work."""
+        """Run a query for this voter's own background work on its local tables, even if they are incomplete."""
         if self._executor is None:
             raise Unavailable("this node has no history")
         async with self._executor.execute(query, scope, is_own=True) as result:
@@ -149,11 +156,11 @@ class AnalyticsQueryRouter:
     def run_without_tables(
         self, query: AnalyticsQuery[Any], scope: TenantScope
     ) -> contextlib.AbstractAsyncContextManager[EncodedQueryResult]:
-        """For one that needs no tables, on this node. What it has left in its folder is there within the block."""
+        """Run a query that needs no tables on this node. Its working folder exists until the block ends."""
         return read_without_tables(self.readers, self.folder, query, scope)
 
     async def voters(self) -> list[str]:
-        """Those that keep tables, as far as this node knows."""
+        """Return the voters that store tables, as far as this node knows."""
         node = self.node
         if node.node_id in node.voters() and not node.watch.is_standby():
             return sorted(node.full_voters())
@@ -162,7 +169,7 @@ class AnalyticsQueryRouter:
         return self._voters or sorted(node.full_voters())
 
     async def fetch_status(self, voter: str) -> VoterTableStatus:
-        """Raises ThaiyyalError."""
+        """Return the status of a voter's tables. Raises ThaiyyalError."""
         response = await self.node.calls.call(voter, TABLE_STATUS_METHOD, b"", timeout_s=_STATUS_TIMEOUT_S)
         return msgspec.msgpack.decode(response, type=VoterTableStatus)
 
@@ -220,7 +227,10 @@ def _lag(freshness: Freshness) -> tuple[bool, float]:
 
 
 def _is_voter_failure(error: ThaiyyalError) -> bool:
-    """Another one may answer. One of an earlier release has no rule for the call."""
+    """Return whether the error is specific to one voter, so that another may succeed.
+
+    A voter on an older release has no access rule for the call, and responds with `role_forbidden`.
+    """
     if isinstance(error, RequestInvalid):
         return error.detail_code == "role_forbidden"
     return isinstance(error, Unavailable | OutcomeUnknown) and getattr(error, "limit", "") != "query_process"

@@ -1,7 +1,7 @@
-"""The tables, column by column: files, views, the manual and the console are made of this.
+"""The schema of the analytics tables. The files, SQL views, manual and console are all derived from it.
 
-A row belongs to its execution. Times are UTC; in a row they are whole microseconds since 1970. Columns are only ever
-added: a file that lacks one has NULL there.
+Every row belongs to one execution. Times are in UTC, and rows store them as integer microseconds since 1970. Columns
+are only ever added, and a column that a file lacks reads as NULL.
 """
 
 from __future__ import annotations
@@ -29,12 +29,13 @@ IMPORTED: Final = "imported"
 INPUT_HASH_COLUMN: Final = "steps.input_hash"
 """The entry in `executions.withheld` for the input hashes. A fact's name cannot contain a dot."""
 LOG_PREFIX: Final = "log/"
-"""Before the name of an imported log, in the column `workflow`: no registered workflow has a slash."""
+"""The prefix of an imported log's name in the `workflow` column. Registered workflows cannot contain a slash."""
 
 
 class ExecutionRow(Struct, gc=False):
-    """One row for each execution that has ended. The five kinds of time are those of its critical path, and add up to
-    `duration_s`."""
+    """One row for each execution that has ended. The five time categories are measured along its critical path, and add
+    up to `duration_s`.
+    """
 
     id: Annotated[Text, "Its id."]
     number: Annotated[
@@ -82,8 +83,9 @@ class ExecutionRow(Struct, gc=False):
 
 
 class StepRow(Struct, gc=False):
-    """One row for each attempt of a step. Of steps that go to a worker together, the last one has the waits for the
-    worker and for limits, and the usage."""
+    """One row for each attempt of a step. When several steps are sent to a worker together, the last one records their
+    usage and the time spent waiting for the worker and for limits.
+    """
 
     execution_id: Annotated[Text, "`executions.id`."]
     tenant: Annotated[Text, "As its execution."]
@@ -141,7 +143,7 @@ class StepRow(Struct, gc=False):
 
 
 class WaitRow(Struct, gc=False):
-    """One row for each time that an execution, or a step of it, waited for anything but a worker."""
+    """One row for each time that an execution or a step waited for something other than a worker."""
 
     execution_id: Annotated[Text, "`executions.id`."]
     tenant: Annotated[Text, "As its execution."]
@@ -164,7 +166,7 @@ class WaitRow(Struct, gc=False):
 
 
 class ColumnSchema(NamedTuple):
-    """`type` is that of SQL."""
+    """A column's name, SQL type and description."""
 
     name: str
     type: str
@@ -172,7 +174,11 @@ class ColumnSchema(NamedTuple):
 
 
 class TableSchema(NamedTuple):
-    """`execution`: the column with the execution's id; `ended`: that with its end, by which rows are kept by day."""
+    """The definition of an analytics table.
+
+    `execution` names the column with the execution's ID. `ended` names the column with its end time, which partitions
+    the rows by day.
+    """
 
     name: str
     about: str
@@ -196,12 +202,12 @@ DAY_S: Final = 86_400
 
 
 def day_of(time: float) -> int:
-    """Days since 1970, in UTC."""
+    """Return the number of days since 1970, in UTC."""
     return int(time // DAY_S)
 
 
 class RowBatch(Struct, gc=False):
-    """Of some executions, each of them whole."""
+    """All the rows of a group of executions."""
 
     executions: list[ExecutionRow] = []
     steps: list[StepRow] = []

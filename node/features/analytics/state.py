@@ -1,4 +1,4 @@
-"""What is replicated: the folders below have it."""
+"""Re-exports the replicated tables and commands that the sub-packages define."""
 
 from node.features.analytics.exchange.state import IMPORTED_LOGS, DeleteImportedLog, PutImportedLog  # noqa: F401
 from node.features.analytics.saved_queries.state import (  # noqa: F401

@@ -1,13 +1,14 @@
-"""Behind the door of every node: what `analytics` steps ask for.
+"""Serves the queries of `analytics` steps through each node's access broker.
 
-The tenant is that of the attempt, whatever a runner says. A step has no login, and its rows go to whoever may read its
-execution. So where rules may let somebody read one workflow and not another, it needs a permit of its own:
+The tenant always comes from the attempt, never from the runner. A step has no login, and anyone who may read its
+execution sees its rows. So if policies could let a user read one workflow but not another, the step needs its own
+permit:
 
     permit (principal in Workflow::"weekly_report", action == Action::"identity",
-            resource == Audience::"thaiyyal.analytics");
+            resource == Audience::"thaiyyal.api.analytics.queries");
 
-The leader tells that, by the newest rules, and has the saved queries. Authors are checked when they send the workflow
-(node/coordinator/leader/registry.py).
+The leader checks this against the latest policies, and also looks up saved queries. Authors are checked when they
+submit the workflow (node/coordinator/leader/versions/registry.py).
 """
 
 from __future__ import annotations
@@ -36,17 +37,16 @@ from node.features.analytics.saved_queries.state import SAVED_QUERIES, query_not
 from node.worker.broker.access_broker import AccessSession, StepRefused
 
 AUDIENCE: Final = "thaiyyal.analytics"
-ADMIT_METHOD: Final = (
-    "analytics.admit"  # of the leader: _Wanted -> the SQL of the saved query, if it names one
-)
+# The leader takes an `_AdmissionRequest`, and returns the SQL of the saved query that it names, if any.
+ADMIT_METHOD: Final = "analytics.admit"
 LEADER_WAIT_S: Final = 10.0
-"""A step waits so long for a leader."""
+"""How long a step waits for a leader."""
 _NAME_CHARS_MAX: Final = 200
 _NON_READ_PERMISSIONS: Final = frozenset(map(str, Permission)) - {str(Permission.READ)}
 
 
 class QueryInvalid(ThaiyyalError):
-    """A step gets the code that the API tells as the detail of its problem."""
+    """A step's query is invalid. The error code matches the detail code that the API reports."""
 
     code = "query_invalid"
     definite = True
@@ -64,7 +64,7 @@ class _AdmissionRequest(Struct, frozen=True, array_like=True):
 
 
 class AnalyticsStepHandler:
-    """Made by `Analytics`, on every node."""
+    """Authorizes and runs the queries of `analytics` steps. `AnalyticsService` creates one on every node."""
 
     def __init__(self, tables: AnalyticsQueryRouter) -> None:
         self._tables = tables
@@ -75,7 +75,7 @@ class AnalyticsStepHandler:
             node.calls.serve(ADMIT_METHOD, self._on_admit)
 
     async def _run_query(self, visit: AccessSession, step: str, thing: str) -> bytes:
-        """JSON, as `POST /v1/analytics/sql` answers."""
+        """Run a step's query, and return the same JSON as `POST /v1/analytics/sql`."""
         try:
             request = msgspec.json.decode(thing, type=_StepRequest)
         except (msgspec.MsgspecError, UnicodeError) as error:
@@ -139,7 +139,7 @@ class AnalyticsStepHandler:
 
 @lru_cache(maxsize=256)
 def _may_hide_workflows(text: str) -> bool:
-    """Could somebody, by these rules, get at one workflow and not read the executions of another?"""
+    """Return whether these policies could let a user access one workflow but not read the executions of another."""
     for rule in load_policies(text):
         if not rule.step_actions:
             actions = actions_of(json.loads(rule.canonical_json))

@@ -34,7 +34,7 @@ def withheld_in(
 def withheld_from_query(
     tables: AnalyticsTables, sql: str, columns: list[tuple[str, str]]
 ) -> tuple[WithheldValue, ...]:
-    """Return the withheld values that a user's query may read, judging by its text and its result columns."""
+    """Return the withheld values that a user's query may read, based on its text and its result columns."""
     text = " ".join(
         [sql, *(kind for _, kind in columns), *(name for name, kind in columns if "MAP(" in kind)]
     )

@@ -1,12 +1,12 @@
-"""Copies of everything that a cluster knows, while it runs; and how a cluster begins again.
+"""Online backups of a cluster, restores, and recovery after the loss of a majority of voters.
 
-- `format.py`: the file: header, sections of checked blocks, the sum of everything; read this first.
-- `writing.py`: `write_backup`, a consistent copy at one applied index, as a stream; `payloads.py`: big values in it.
-- `keys.py`: the keys of marked data, which go to a file of their own, and how a restore joins both.
-- `restore.py`: `restore_backup`, a data directory of a new cluster from such a file.
-- `recovery.py`: `recover_single`, a cluster of one from the directory of one voter when most of them are lost.
+- `format.py`: the file format, with its header, checksummed blocks and final digest. Read this first.
+- `writer.py`: `write_backup` streams a consistent copy at one applied index. `payloads.py` adds large values.
+- `keys.py`: the separate key file for classified data, and how a restore merges it with the backup.
+- `restore.py`: `restore_backup` creates the data directory of a new cluster from a backup.
+- `recovery.py`: `recover_single` creates a single-node cluster from the directory of one surviving voter.
 - `inventory.py`: the list that `restore` prints. `suspension.py`: the suspension of tokens and grants.
-- `in_doubt.py`: what becomes of attempts that neither of them knows; `state.py` tells the tables of features.
+- `in_doubt.py`: handles attempts whose outcome is unknown afterwards. `state.py` notifies the tables of features.
 
-Why it is safe, and what it cannot know: docs/adr/0010-backup-and-recovery.md.
+For the guarantees and their limits, see docs/adr/0010-backup-and-recovery.md.
 """

@@ -1,4 +1,4 @@
-"""GET /v1/cluster/backup: a copy of everything, as a stream."""
+"""The route GET /v1/cluster/backup, which streams a backup of the cluster."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 class _ActiveBackups:
-    """Those that are being read from this node."""
+    """Counts the backups that are being downloaded from this node."""
 
     count = 0
 
@@ -44,15 +44,16 @@ class _ActiveBackups:
     is_audited=True,
 )
 async def backup(call: Call) -> AnyReply:
-    """A consistent copy of everything, while the cluster runs.
+    """Download a consistent backup of the running cluster.
 
-    One that cannot be finished is cut off and lacks its checksum. Marked data in it opens only with a key file: where
-    there is one and it was not asked for, the answer has `X-Thaiyyal-Keys: left-out`.
+    If the backup fails midway, the download is aborted and has no checksum. Classified data in a backup can be
+    decrypted only with a key file. If there is one and it was not requested, the response has
+    `X-Thaiyyal-Keys: left-out`.
     """
     with_keys, with_audit, with_logs = map(call.query().flag, ("keys", "audit", "logs"))
     if with_logs:
         call.check_level(LEVEL_0_23, "backups with step logs")
-    # Before that there are no segments, and a leader may not know the word.
+    # Below this feature level there are no audit segments, and the leader may not know the option.
     with_audit = with_audit and call.node.level() >= _SEGMENTS_LEVEL
     if call.request.method == "HEAD":
         return Reply(b"", content_type="application/octet-stream")
@@ -66,7 +67,7 @@ async def backup(call: Call) -> AnyReply:
     backups.count += 1
     parts = call.node.admin.backup(with_keys=with_keys, with_audit=with_audit, with_logs=with_logs)
     try:
-        first = await anext(parts, b"")  # what cannot begin is a problem with a status, not a torn stream
+        first = await anext(parts, b"")  # a failure to start gives an error status, not a truncated stream
     except BaseException:
         backups.count -= 1
         raise
@@ -83,7 +84,7 @@ async def backup(call: Call) -> AnyReply:
 
 
 class _BackupStream:
-    """The parts of one backup. Gives its place back however it ends, also when it was never read."""
+    """Iterates over the chunks of one backup. It always releases its slot, even if it is never read."""
 
     def __init__(self, first: bytes, rest: AsyncIterator[bytes], backups: _ActiveBackups) -> None:
         self._first: bytes | None = first
@@ -100,7 +101,7 @@ class _BackupStream:
         try:
             part = await anext(self._rest)
             while not part:
-                part = await anext(self._rest)  # an empty chunk would end the answer
+                part = await anext(self._rest)  # an empty chunk would end the response
             return part
         except StopAsyncIteration:
             raise
@@ -111,14 +112,14 @@ class _BackupStream:
             raise ConnectionResetError("the backup cannot be finished") from error
 
     async def aclose(self) -> None:
-        """Let go of the source."""
+        """Release the slot and close the source."""
         self._release_slot()
         close = getattr(self._rest, "aclose", None)
         if close is not None:
             await close()
 
     def __del__(self) -> None:
-        self._release_slot()  # the client may have left before the answer began
+        self._release_slot()  # the client may have disconnected before the response started
 
     def _release_slot(self) -> None:
         backups, self._backups = self._backups, None

@@ -1,6 +1,7 @@
-"""The first record in the audit log of a cluster that goes on from another one: from which, and behind which record.
+"""The first audit record of a restored or recovered cluster, which names the old cluster and its last record.
 
-It is told like a call without a command, which every feature level knows: a state of an older release stays one.
+It is reported like an API call without a command. Every feature level supports that, so the state of an older release
+stays compatible with that release.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ from node.coordinator.state.state import State
 def origin_audit_command(
     state: State, action: Literal["restoreCluster", "recoverCluster"], cluster_id: str
 ) -> bytes:
-    """A Raft command, the last before the first start. `cluster_id` "": it is not known."""
+    """Return the Raft command for the record, the last one before the first start. `cluster_id` is "" if unknown."""
     user = LoggedCaller(local_subject(), CLUSTER, "", "local")
     target = f"{cluster_id or 'an unknown cluster'} after record {state.audit.number}"
     report = c.ReportCalls("", [ReportedCall(user, action, target, DONE)])
-    now = max(state.now, time.time())  # as the start takes it
+    now = max(state.now, time.time())  # the same clock rule as at startup
     return c.encode(c.Batch(now, random.SystemRandom().random(), 0, [report], [(0, user)]))
 
 
@@ -35,7 +36,10 @@ class _ClusterFile(msgspec.Struct):
 
 
 def previous_cluster_id(data_dir: Path) -> str:
-    """By the identity that `recover` has moved aside last, also before a kill. "": it cannot be read."""
+    """Return the cluster id in the identity that `recover` last moved aside, or "" if it cannot be read.
+
+    This also finds the identity that an interrupted recovery moved.
+    """
     moved = sorted(data_dir.glob("security.old-*"), key=lambda path: (len(path.name), path.name))
     try:
         return msgspec.json.decode((moved[-1] / "cluster.json").read_bytes(), type=_ClusterFile).cluster_id

@@ -1,4 +1,4 @@
-"""Segments of the audit log in a backup: its state names all; their files are in it when somebody asks for that."""
+"""Audit log segments in a backup. The state lists all of them, but their files are included only on request."""
 
 from __future__ import annotations
 
@@ -15,14 +15,16 @@ from node.errors import Unavailable
 from node.features.backup.format import BLOCK_BYTES, BackupInvalid
 
 FILES_TABLE: Final = "files"
-"""The table's name in the backup: rows of a file's name and its next piece."""
+"""The name of the table in the backup. Each row has a file name and the next chunk of that file."""
 
 
 class BackupAuditSegments:
-    """Those that have left history.db, which `start` tells."""
+    """Selects and reads the segments whose records are no longer in history.db, as `start` indicates."""
 
     def __init__(self, log: AuditLog, start: int, *, include_files: bool) -> None:
-        """On the loop, while the copy is open: meanwhile no more leave."""
+        """Select the segments. Call this on the event loop while the copy is open, when no records leave
+        history.db.
+        """
         self._folder = log.files.folder
         segments = log.segments
         unarchived = [
@@ -35,10 +37,10 @@ class BackupAuditSegments:
                 each for each in local if each is not None and each.first <= start and log.files.has(each)
             ]
         self.left_out = sum(each.count for each in unarchived if not (include_files and log.files.has(each)))
-        """Records that neither the backup has, nor an archive."""
+        """The number of audit records that are in neither the backup nor an archive."""
 
     def rows(self) -> Iterator[tuple[str, bytes]]:
-        """Blocks. Raises OSError, and Unavailable for one that was lost meanwhile."""
+        """Yield (file name, chunk) rows. Blocks. Raises OSError, or Unavailable if a segment was deleted meanwhile."""
         for segment in self._included:
             for end in SUFFIXES:
                 try:
@@ -55,7 +57,7 @@ class BackupAuditSegments:
 
 
 def install_segments(data_dir: Path, frames: Iterable[tuple[str, list[list[Any]]]]) -> None:
-    """Into a new data directory; not durable before its files are synced. Raises OSError, BackupInvalid."""
+    """Write segment files to a new data directory. The caller must sync them. Raises OSError or BackupInvalid."""
     (data_dir / FOLDER).mkdir(mode=0o700, exist_ok=True)
     for _, rows in frames:
         for row in rows:

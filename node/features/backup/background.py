@@ -1,4 +1,4 @@
-"""A backup for whichever node was asked for one: a stream from the leader."""
+"""Streams a backup from the leader to the node that received the request."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from node.features.backup.writer import write_backup
 
 
 class BackupService(BackgroundService):
-    """Of one node; made of what it holds, so only where there is a log."""
+    """Serves backups of this node's replica. It does nothing on a node without a Raft log."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Register the stream handler, if the node has a replica."""
         coordinator = node.coordinator
         if coordinator is not None:
 

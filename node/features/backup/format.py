@@ -1,18 +1,18 @@
-"""The backup file: written front to back, read front to back, believed only when all of it is sound.
+"""The backup file format. A file is written and read sequentially, and trusted only once all of it is verified.
 
     head     magic, format version, header length, header (msgpack map); CRC-32 of all that
-    block    length, number (from 0), section, packing; CRC-32 of these and the bytes; the bytes
+    block    length, number (from 0), section, compression; CRC-32 of these and the data; the data
     ...
-    block    of section END: the `Trailer`
+    block    of section END: the `BackupTrailer`
     digest   SHA-256 of everything before it (32 bytes); nothing follows
 
-All numbers are little-endian. The unpacked bytes of a section's blocks, put together, are a row of *frames*: length,
-then msgpack of (table, rows). Sections come in the order of `Section`; a frame may be cut anywhere between two blocks
-of its section.
+All numbers are little-endian. The decompressed blocks of a section, concatenated, form a sequence of *frames*: a
+length, then (table, rows) in msgpack. Sections are in the order of `BackupSection`. A frame may be split at any point
+across the blocks of its section.
 
-A key file (keys.py) is the same under another magic, with the header of its backup and one table.
+A key file (`keys.py`) has the same format with a different magic, the header of its backup, and one table.
 
-Rules of this file: no clock, no thread; nothing that a file says is allocated before it is checked against a bound.
+This module uses no clock and no threads. It checks every size in a file against a limit before allocating memory.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from node.errors import ThaiyyalError
 
 FORMAT_VERSION: Final = 1
 BLOCK_BYTES: Final = 1 << 20
-"""Of a block before packing: what a reader and a writer hold at a time, besides one frame."""
+"""The uncompressed size of a block. Readers and writers hold one block and one frame in memory."""
 FRAME_BYTES_MAX: Final = 256 << 20
-"""A frame is some hundreds of KiB, or one row; a row is at most an execution with all its values."""
+"""The size limit of a frame. A frame has a few hundred KiB or one row, which can be a whole execution."""
 HEADER_BYTES_MAX: Final = 64 << 10
 
 BACKUP_MAGIC: Final = b"THAIYYAL-BACKUP\n"
@@ -45,62 +45,63 @@ _CRC: Final = struct.Struct("<I")
 _FRAME: Final = struct.Struct("<I")
 _PLAIN, _DEFLATED = 0, 1
 _DIGEST_BYTES: Final = 32
-_ZLIB_LEVEL: Final = 1  # of zlib: some 100 MB/s of one core, and a third of the size
+_ZLIB_LEVEL: Final = 1  # about 100 MB/s on one core, and compresses to a third
 
 
 class BackupInvalid(ThaiyyalError):
-    """The file is no backup, is damaged, or is of another version. Nothing was changed."""
+    """The file is not a backup, is damaged, or has an unsupported version. Nothing was changed."""
 
     code = "backup_invalid"
     definite = True
 
 
 class BackupSection(IntEnum):
-    """What blocks hold, in the order of the file. Numbers are on disk: never reused."""
+    """The sections of a backup, in file order. The numbers are stored, so never reuse one."""
 
     LIVE = 1
-    """Tables of live.db: everything that is not history, of one applied index."""
+    """The tables of live.db at one applied index: everything except the history."""
     HISTORY = 2
-    """Executions that had ended by then, and the plans to read them with."""
+    """The executions that had ended by that index, and the plans needed to read them."""
     PAYLOADS = 3
-    """The chunks of the payloads that the live part names."""
+    """The chunks of the payloads that the live tables refer to."""
     AUDIT = 4
-    """Files of the audit log's segments, where they were asked for."""
+    """The segment files of the audit log, if they were requested."""
     LOGS = 5
     """Step logs, if they were requested."""
     END = 255
 
 
 class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
-    """What a backup is of. New fields have defaults; readers ignore what they do not know."""
+    """The metadata of a backup. New fields need defaults, and readers ignore unknown fields."""
 
     created_at: float  # wall time, unix seconds
-    cluster_time: float  # of the last command that is in it
+    cluster_time: float  # the time of the last included command
     applied_index: int
     applied_term: int
     software: str
     live_format: int
     history_format: int
-    lineage: str = ""  # key files of the same one fit; "": nothing is marked, and there is no key file
-    cluster_id: str = ""  # "": made by a version that did not say
-    audit_left_out: int = 0  # records in segments that neither it has, nor an archive
+    # matches that of compatible key files; "" if there is no classified data and no key file
+    lineage: str = ""
+    cluster_id: str = ""  # "" if an older version wrote the backup
+    audit_left_out: int = 0  # audit records that are in neither this backup nor an archive
     has_step_logs: bool = False
 
 
 class BackupTrailer(msgspec.Struct, frozen=True, kw_only=True):
-    """Counted while writing, and compared while reading."""
+    """The block and row counts that the writer records and the reader verifies."""
 
     blocks: int
     rows: dict[str, int]
 
 
 class BackupSummary(msgspec.Struct, frozen=True, kw_only=True):
-    """A backup that was read to its end and is sound."""
+    """Describes a backup that was read completely and verified."""
 
     header: BackupHeader
     rows: dict[str, int]  # "live.executions" …
     size: int
-    digest: str  # SHA-256 of the file without its last 32 bytes, which are this
+    digest: str  # SHA-256 of the file, except the last 32 bytes, which store it
 
     @property
     def executions_live(self) -> int:
@@ -116,13 +117,13 @@ class BackupSummary(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def encode_frame(table: str, rows: list[Any]) -> bytes:
-    """One frame of a section."""
+    """Encode rows of a table as one frame."""
     body = msgspec.msgpack.encode((table, rows))
     return _FRAME.pack(len(body)) + body
 
 
 class BackupEncoder:
-    """Makes the bytes of one backup: `head`, then `frame` for every frame, then `end`."""
+    """Encodes one backup. Call `head`, then `frame` for every frame, then `end`."""
 
     def __init__(self) -> None:
         self._digest = hashlib.sha256()
@@ -132,13 +133,13 @@ class BackupEncoder:
         self._rows: dict[str, int] = {}
 
     def head(self, header: BackupHeader, magic: bytes = BACKUP_MAGIC) -> bytes:
-        """The file's first bytes."""
+        """Return the first bytes of the file."""
         encoded = msgspec.msgpack.encode(header)
         head = _HEAD.pack(magic, FORMAT_VERSION, len(encoded)) + encoded
         return self._add_to_digest(head + _CRC.pack(zlib.crc32(head)))
 
     def frame(self, section: BackupSection, table: str, frame: bytes, row_count: int) -> Iterator[bytes]:
-        """Take in a frame of `encode_frame`; yields the blocks that became full."""
+        """Add a frame from `encode_frame`, and yield the blocks that became full."""
         if section is not self._section:
             assert section > self._section, "sections come in order"
             yield from self.flush()
@@ -151,7 +152,7 @@ class BackupEncoder:
             del self._buffer[:BLOCK_BYTES]
 
     def end(self) -> Iterator[bytes]:
-        """The rest, the trailer, the digest."""
+        """Yield the remaining data, the trailer and the digest."""
         yield from self.flush()
         self._section = BackupSection.END
         yield self._block(msgspec.msgpack.encode(BackupTrailer(blocks=self._blocks, rows=self._rows)))
@@ -182,9 +183,9 @@ _frame_decoder: Final = msgspec.msgpack.Decoder(tuple[str, list[list[Any]]])
 
 
 class BackupDecoder:
-    """Reads one backup. `header` is known at once; `summary` after `frames` has been read to its end.
+    """Reads one backup. `header` is available immediately, and `summary` once `frames` is exhausted.
 
-    Every error is BackupInvalid, and says where. What came out before an error is not to be trusted as a whole.
+    Invalid data raises BackupInvalid with its position. After an error, do not trust the frames read so far.
     """
 
     def __init__(self, file: BinaryIO, name: str, magic: bytes = BACKUP_MAGIC) -> None:
@@ -200,12 +201,12 @@ class BackupDecoder:
 
     @property
     def summary(self) -> BackupSummary:
-        """All of it was sound."""
+        """The summary, which exists only after the whole file has been verified."""
         assert self._summary is not None, "read it first"
         return self._summary
 
     def frames(self) -> Iterator[tuple[BackupSection, str, list[list[Any]]]]:
-        """(section, table, rows) of every frame; the end comes only after everything was checked."""
+        """Yield (section, table, rows) for every frame. Iteration ends only after the whole file is verified."""
         section, buffer = BackupSection.LIVE, bytearray()
         while True:
             found, data = self._block()
@@ -329,12 +330,12 @@ class BackupDecoder:
 
 
 def verify_backup(file: Path) -> BackupSummary:
-    """Read all of it and check everything. Blocks: some 100 MB/s. Raises BackupInvalid, OSError."""
+    """Read and verify a whole backup. This blocks, at about 100 MB/s. Raises BackupInvalid or OSError."""
     return _verify(file, BACKUP_MAGIC)
 
 
 def verify_keys(file: Path) -> BackupSummary:
-    """The same of a key file."""
+    """Read and verify a whole key file. Raises BackupInvalid or OSError."""
     return _verify(file, KEY_FILE_MAGIC)
 
 

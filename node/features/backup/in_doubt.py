@@ -1,8 +1,8 @@
-"""What begins again from a copy or from one voter's log does not know of the attempts that ran elsewhere.
+"""Handles in-doubt writes after a restore or a recovery, when attempts may have run on unknown nodes.
 
-A write attempt that was granted may have run, and may even run now, on a node that this cluster will never hear of
-again. So each of them ends as lost (`outcome_unknown` where the policy allows no other attempt) before anything is
-handed out. Reads and pure steps simply run again. What tables of features would do by themselves is in doubt as well.
+A write attempt that was granted may have run, or may still be running, on a node that this cluster will never hear
+from. Each is therefore ended as lost before any task is dispatched, with `outcome_unknown` if its policy allows no
+retry. Reads and pure steps simply run again. The automatic actions of feature tables are in doubt too.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.state import Stage, State, scopes_of
 from node.features.backup.state import ResumeAfterRestore
 
-_COMMANDS_PER_BATCH: Final = 1000  # some 200 bytes each: an entry holds them
+_COMMANDS_PER_BATCH: Final = 1000  # about 200 bytes each, so they fit in one log entry
 
 
 def lost_write_commands(state: State, reason: str) -> list[c.Command]:
-    """A Lost for every write attempt that may have been handed out."""
+    """Return a `Lost` command for every write attempt that may have been dispatched."""
     found: list[c.Command] = []
     for x in state.executions.values():
         program = state.definitions[x.plan].program
@@ -31,11 +31,11 @@ def lost_write_commands(state: State, reason: str) -> list[c.Command]:
 
 
 def restart_commands(state: State) -> list[c.Command]:
-    """For the tables of features. None in a state that older releases may still open."""
+    """Return the command that notifies the feature tables, unless older releases may still open the state."""
     return [ResumeAfterRestore()] if state.level >= ResumeAfterRestore.feature_level else []
 
 
 def encode_batches(now: float, commands: Sequence[c.Command]) -> Iterator[bytes]:
-    """Raft commands that carry these, of cluster time `now`."""
+    """Yield the commands as encoded Raft entries with the cluster time `now`."""
     for at in range(0, len(commands), _COMMANDS_PER_BATCH):
         yield c.encode(c.Batch(now, 0.5, 0, [*commands[at : at + _COMMANDS_PER_BATCH]]))

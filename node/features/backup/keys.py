@@ -1,7 +1,8 @@
-"""The rows of keys in a backup: FILE has what each was used for, FILE.keys what opens it and whom it is about.
+"""Splits key rows between a backup and its key file, and merges them again in a restore.
 
-A restore joins both by id. So the key file may be of any moment: it gives what was not erased by then, and nothing of
-executions that the backup does not have. The index by subject is in neither; it follows from the rows.
+FILE has the metadata of each row, and FILE.keys has its keys and data subjects. A restore joins them by id, so the key
+file may be from any time. It provides the keys that were not erased by then, and adds nothing about executions that the
+backup lacks. The index by subject is in neither file, and is rebuilt from the rows.
 """
 
 from __future__ import annotations
@@ -24,35 +25,38 @@ from node.values.classified_format import ROW_BYTES, encode_classes, merge_class
 from node.values.data_subjects import DIGEST_BYTES, split_digests
 
 BARE_ROWS: Final = "bare_key_rows"
-"""The table's name in FILE: (id, the row without keys and subjects, whether it had any)."""
+"""The name of the table in FILE. Its rows are (id, the row without keys and subjects, whether it had any)."""
 
 
 def key_file_path(file: Path) -> Path:
-    """Where the key file of a backup is written."""
+    """Return the path of a backup's key file."""
     return file.with_name(f"{file.name}.keys")
 
 
 def lineage_of(state: State) -> str:
-    """The same in a cluster and in all that come of it by restore or recovery, whatever their master keys: of when its
-    first key of classes was made. "": it has never marked anything."""
+    """Return an id that a cluster shares with all clusters restored or recovered from it.
+
+    It derives from the creation of the first class key, so it does not depend on master keys. It is "" if the cluster
+    has never classified any data.
+    """
     made = [(row.created_at, tenant) for tenant, row in state.vault.class_keys().items()]
     return hashlib.sha256(encode(min(made))).hexdigest()[:16] if made else ""
 
 
 def bare_rows(rows: Iterable[tuple[bytes, KeyRow]]) -> list[tuple[bytes, bytes, bool]]:
-    """Rows of the table `key_rows`, as FILE has them."""
+    """Convert rows of the table `key_rows` to the form that FILE stores."""
     return [(id, encode_row(_strip_secrets(row)), _has_secrets(row)) for id, row in rows]
 
 
 def find_newer_key_file(header: BackupHeader, directories: Iterable[Path]) -> Path | None:
-    """The newest key file in these that is of the same lineage, and younger than this one."""
+    """Return the newest key file in the directories that has the same lineage and is newer than `header`."""
     found = []
     for path in {path for directory in directories for path in directory.glob("*.keys") if path.is_file()}:
         try:
             with path.open("rb") as source:
                 other = BackupDecoder(source, str(path), KEY_FILE_MAGIC).header
         except (OSError, BackupInvalid):
-            continue  # somebody else's
+            continue  # unreadable, or not a key file
         if other.lineage == header.lineage and other.created_at > header.created_at:
             found.append((other.created_at, path))
     return max(found)[1] if found else None
@@ -60,17 +64,17 @@ def find_newer_key_file(header: BackupHeader, directories: Iterable[Path]) -> Pa
 
 @dataclass(slots=True)
 class KeyCoverage:
-    """What a key file does for a backup. Counts executions and kept values that had keys when that was made."""
+    """Counts how many of a backup's executions and key-value entries with keys a key file can decrypt."""
 
     whole: int = 0
-    erased: int = 0  # since, or past their time; wholly or in some classes
+    erased: int = 0  # fully or partly erased or expired since the backup
     without_key: int = 0
-    barred: int = 0  # since: an erasure waited for a hold
-    live_closed: int = 0  # live executions' rows among `erased` and `without_key`
+    barred: int = 0  # blocked since the backup by an erasure that waits for a legal hold
+    live_closed: int = 0  # rows of live executions among `erased` and `without_key`
 
 
 class KeyRowMerger:
-    """Puts the rows of a key file into the frames of a backup. Both come in the order of ids."""
+    """Merges the rows of a key file into the frames of a backup. Both are sorted by id."""
 
     def __init__(self, keys: BackupDecoder | None) -> None:
         self.coverage = KeyCoverage()
@@ -78,7 +82,9 @@ class KeyRowMerger:
         self._next = next(self._keys, None)
 
     def frames(self, live: Iterable[Frame]) -> Iterator[Frame]:
-        """As live.db has them. At their end the key file was read to its end, and is sound. Raises BackupInvalid."""
+        """Yield the frames as live.db stores them. By the end, the whole key file is verified. Raises
+        BackupInvalid.
+        """
         for table, rows in live:
             if table != BARE_ROWS:
                 yield table, rows
@@ -99,7 +105,7 @@ class KeyRowMerger:
 
     def _row(self, id: bytes, bare: KeyRow, had_secrets: bool) -> KeyRow:
         if not had_secrets:
-            return bare  # an older key file brings nobody back whom the backup knows as erased
+            return bare  # an older key file must not restore data that the backup has as erased
         while self._next is not None and self._next[0] < id:
             self._next = next(self._keys, None)
         key = decode_row(self._next[1]) if self._next is not None and self._next[0] == id else None
@@ -116,7 +122,7 @@ class KeyRowMerger:
 
 
 def _merge_rows(bare: KeyRow, key: KeyRow) -> KeyRow:
-    """Who uses it is as in the backup. What either has as erased is erased."""
+    """Merge a backup's row with its keys. Usage comes from the backup, and a class erased in either stays erased."""
     erased = key.erased | bare.erased
     hosts = tuple(dict.fromkeys(bare.hosts + key.hosts))
     if not _has_secrets(key):

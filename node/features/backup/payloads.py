@@ -1,4 +1,4 @@
-"""Payloads in a backup: their chunks follow the rows that name them, and are put back under the same hashes."""
+"""Payloads in a backup. Their chunks follow the rows that list them, and are restored under the same hashes."""
 
 from __future__ import annotations
 
@@ -16,39 +16,42 @@ from node.errors import Unavailable
 from node.values.references import object_path, split_hashes
 
 OBJECTS_TABLE: Final = "objects"
-"""The table's name in the backup: rows of one column, the bytes."""
+"""The name of the table in the backup. Each row has one column, the bytes of a chunk."""
 FOLDER: Final = "payloads"
-"""Of the payload store, in a data directory."""
+"""The folder of the payload store in a data directory."""
 
 _row_decoder: Final = msgspec.msgpack.Decoder(PayloadRow)
 
 
 class BackupPayloads:
-    """What a backup has of payloads: their rows, and their chunks. Blocks; one thread."""
+    """Collects the payload rows and chunks for one backup. The methods block, and are not thread-safe."""
 
     def __init__(self, directory: Path) -> None:
-        """`directory`: of the node's data."""
+        """Read chunks from the node's data `directory`."""
         self._objects = directory / FOLDER / "objects"
         self._chunks: dict[bytes, None] = {}
         self._frames: list[list[Any]] = []
         self._excluded: set[bytes] = set()
 
     def add(self, rows: list[Any]) -> None:
-        """A frame of the table `payloads`."""
+        """Add a frame of the table `payloads`."""
         self._frames.append(rows)
 
     def exclude(self, uploads: Iterable[bytes]) -> None:
-        """Marked values came as these. Their executions have sealed copies; these no erasure could reach."""
+        """Exclude the original uploads of classified values, which no erasure could reach in a backup.
+
+        Their executions have encrypted copies.
+        """
         self._excluded.update(uploads)
 
     def include_used_by(self, executions: Iterable[Any]) -> None:
-        """After `leave_out`: rows of live executions, which cannot go on without what they name."""
+        """Include again the payloads that these live execution rows need. Call this after `exclude`."""
         for _, encoded in executions:
             if self._excluded:
                 self._excluded.difference_update(decode_execution(encoded).payloads or ())
 
     def rows(self) -> Iterator[list[Any]]:
-        """After all of that: the frames of the table for the backup."""
+        """Yield the frames of the table `payloads` for the backup. Call this after all exclusions are known."""
         while self._frames:
             rows = [each for each in self._frames.pop(0) if each[0] not in self._excluded]
             for _, encoded in rows:
@@ -58,9 +61,9 @@ class BackupPayloads:
             yield rows
 
     def frames(self, is_needed: Callable[[bytes], bool]) -> Iterator[list[bytes]]:
-        """Their bytes, a chunk at a time. What was deleted since because nothing needed it is left out.
+        """Yield the chunks one at a time, skipping those that have since been deleted as unused.
 
-        `is_needed`: by the table as it is now. Raises Unavailable when this node lacks one that is.
+        `is_needed` consults the current table. Raises Unavailable if a needed chunk is missing or damaged on this node.
         """
         for digest in self._chunks:
             try:
@@ -79,7 +82,7 @@ class BackupPayloads:
 
 
 def install_objects(data_dir: Path, frames: Iterable[tuple[str, list[list[Any]]]]) -> None:
-    """Into the payload store of a new data directory; not durable before its files are synced. Raises OSError."""
+    """Write chunks to the payload store of a new data directory. The caller must sync the files. Raises OSError."""
     store = ObjectStore(data_dir / FOLDER, reserve_bytes=0, sync=False)
     for _, rows in frames:
         for (data,) in rows:

@@ -1,9 +1,10 @@
-"""`recover_single`: a cluster of one from the directory of one voter, when most of the voters are lost for good.
+"""Turns one voter's data directory into a single-node cluster, after most voters are permanently lost.
 
-What this voter has in its log is kept, whether a majority had it or not. What only the lost voters had is gone: nobody
-can tell from here whether that was anything. The node leaves its old cluster: its membership, its keys and its
-certificate, so that nobody of that cluster can reach it, and it counts none of their votes. It keeps its
-region. A witness becomes a full voter, as somebody has to lead.
+Everything in this voter's log is retained, whether or not it was committed. Entries that only the lost voters had are
+gone, and this node cannot tell whether there were any.
+
+The node gives up its old membership, keys and certificate, so no member of the old cluster can reach it and it counts
+none of their votes. It stays in its region. A witness becomes a full voter, because the cluster needs a leader.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ _WITNESS_LINES: Final = (
 
 
 class RecoverRefused(ThaiyyalError):
-    """This directory cannot become a cluster of its own; nothing was changed."""
+    """This data directory cannot be recovered as a cluster. Nothing was changed."""
 
     code = "recover_refused"
     definite = True
@@ -49,23 +50,23 @@ class RecoverRefused(ThaiyyalError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryReport:
-    """What one voter knows; `recover_single` returns it as it was before the change."""
+    """Describes a voter's log and state as they were before the recovery."""
 
     node_id: str
     term: int
     last_index: int
     last_term: int
-    last_applied_at: float  # cluster time of the newest command in the log, unix seconds; 0: there is none
+    last_applied_at: float  # cluster time of the newest logged command, in Unix seconds, or 0
     other_voters: tuple[str, ...]
     learners: tuple[str, ...]
     executions_live: int
-    writes_in_doubt: int  # attempts that may have run elsewhere; each ends as its outcome is unknown
-    identity_kept_at: Path | None = None  # where the keys of the old cluster went
+    writes_in_doubt: int  # attempts that may have run elsewhere; each ends with an unknown outcome
+    identity_kept_at: Path | None = None  # where the keys of the old cluster were moved
     is_witness: bool = False
     credentials_suspended: int = 0  # API tokens and temporary grants
 
     def text(self) -> str:
-        """For people: what is kept, what may be lost, what to do next."""
+        """Return a readable summary of what is retained, what may be lost, and what to do next."""
         when = (
             datetime.fromtimestamp(self.last_applied_at, UTC).isoformat(" ", "seconds")
             if self.last_applied_at
@@ -99,17 +100,21 @@ class RecoveryReport:
 
 
 def inspect_voter(data_dir: Path, *, keep_tokens: bool = False) -> RecoveryReport:
-    """What `recover_single` would keep; changes nothing that a start would not. Errors as there."""
+    """Report what `recover_single` would retain, and raise the same errors.
+
+    This changes nothing that a normal start would not change.
+    """
     return _inspect_or_recover(data_dir, change=False, keep_tokens=keep_tokens)
 
 
 def recover_single(data_dir: Path, *, keep_tokens: bool = False) -> RecoveryReport:
-    """Make the stopped voter in `data_dir` a cluster of one, in a new term. Blocks; durable when it returns.
+    """Make the stopped voter in `data_dir` a single-node cluster, in a new term. Blocks until that is durable.
 
-    Its keys are moved aside (`security.old-1`, …), so its next start founds a new cluster's identity. A kill in the
-    middle leaves a node that cannot reach its old cluster and is no cluster of its own yet: repeat. Raises
-    RecoverRefused for a directory without a log (a worker's), of a learner, or of the only member; DataDirectoryLocked
-    while a node runs on it; JournalDamaged, StorageFailed, OSError.
+    Its keys are moved aside (`security.old-1`, …), so its next start creates a new cluster identity. If the recovery is
+    interrupted, the node belongs to neither cluster, and the recovery must be repeated.
+
+    Raises RecoverRefused for the directory of a worker (which has no log), a learner, or a cluster's only member.
+    Raises DataDirectoryLocked while a node runs on it. May also raise JournalDamaged, StorageFailed or OSError.
     """
     return _inspect_or_recover(data_dir, change=True, keep_tokens=keep_tokens)
 
@@ -134,7 +139,7 @@ def _inspect_or_recover(data_dir: Path, *, change: bool, keep_tokens: bool) -> R
 async def _replay_and_recover(
     data_dir: Path, log: OfflineLog, *, change: bool, keep_tokens: bool
 ) -> RecoveryReport:
-    """The coordinator's part needs a loop, though nothing here waits for one."""
+    """Replay the log, and recover if `change` is set. This is async only because the coordinator needs a loop."""
     log.check_can_force_single_member()
     settings = Settings(feature_level=schema().level)
     stores = Stores(data_dir, settings, tables=schema().tables)
@@ -152,14 +157,14 @@ async def _replay_and_recover(
         )
         if not change:
             return report
-        # First the keys: between the two steps the node may be nobody's, but never both clusters'.
+        # Move the keys first, so that the node may briefly belong to no cluster, but never to both.
         moved_to = _move_identity(data_dir)
         if site.is_witness:
             save_site(data_dir, site._replace(is_witness=False))
         removed = sorted(
             {*status.config.voters, *status.config.learners, *state.membership.members} - {status.node_id}
         )
-        # It founds an identity anew: what the old cluster trusted is nothing here.
+        # The node creates a new identity, so it must trust nothing that the old cluster trusted.
         reset_trust = c.SetTrust(Trust(state.membership.trust.revision + 1))
         commands = [*lost, *restart_commands(state), reset_trust, *(c.RemoveMember(id) for id in removed)]
         commands += (

@@ -1,8 +1,10 @@
-"""`restore_backup`: the data directory of a new cluster of one, from a backup.
+"""Creates the data directory of a new single-node cluster from a backup.
 
-Order: the whole file is checked; the directory is marked as incomplete, so that no node starts on what a kill leaves
-behind; the stores, then the log are made; all is synced; the mark goes. The node gets an id of its own, and a log whose
-beginning is a snapshot of the restored state: whoever joins later gets everything.
+The whole file is verified first. The directory is then flagged as incomplete, so that no node starts on an interrupted
+restore. Next the stores and the log are written, everything is synced, and the flag is removed.
+
+The node gets a new id. Its log starts with a snapshot of the restored state, so nodes that join later receive
+everything.
 """
 
 from __future__ import annotations
@@ -48,9 +50,8 @@ from node.features.backup.suspension import CredentialCounts, suspension_command
 from raft.files import DirectoryLock
 from raft.offline import bootstrap_from_snapshot, mark_complete, mark_incomplete
 
-_IGNORED: Final = frozenset(
-    {"lock", "lost+found"}
-)  # in an otherwise empty directory: ours, and a new file system's
+# allowed in an empty directory: our lock file, and a new file system's folder
+_IGNORED: Final = frozenset({"lock", "lost+found"})
 _REASON: Final = "the cluster was restored from a backup while the step may have been running"
 
 
@@ -62,7 +63,10 @@ class RestoreRefused(ThaiyyalError):
 
 
 class CheckedBackup(BackupSummary, frozen=True, kw_only=True):
-    """A sound backup, and what a key file opens of it. `keys` None: there is none, or the backup needs none."""
+    """A verified backup, and how much of it the key file decrypts.
+
+    `keys` is None if no key file was given, or if the backup needs none.
+    """
 
     keys: BackupSummary | None
     opened: KeyCoverage

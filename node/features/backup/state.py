@@ -1,4 +1,4 @@
-"""What a cluster that begins again from a copy, or from one voter's log, says in its own log first."""
+"""The command that a restored or recovered cluster applies before it resumes work."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from node.language.messages import StepError
 
 
 class ResumeAfterRestore(InternalCommand, frozen=True, tag=132):
-    """What came after the copy is not known, and may have happened: tables take care of that (Rows.begin_again)."""
+    """Notifies the tables that unknown events may have followed the restored state (`Rows.reset_after_recovery`).
+
+    It also terminates the live executions whose keys are missing.
+    """
 
     feature_level: ClassVar[int] = 4
 
@@ -28,7 +31,7 @@ class ResumeAfterRestore(InternalCommand, frozen=True, tag=132):
 
 
 def _terminate_without_keys(t: Transition, x: Execution) -> None:
-    """It could take no signal and run no step, and would wait for ever."""
+    """Terminate an execution that lacks its keys. It could not receive a signal or run a step, and would never end."""
     reason = "the cluster was restored without the keys of its data"
     t.touch(x)
     x.journal.append(operation_entry(t.now, "execution_terminating", by="", reason=reason))

@@ -1,8 +1,8 @@
-"""`write_backup`: everything at one applied index, as a stream of bytes, while the node works.
+"""Streams a backup of everything at one applied index, while the node keeps running.
 
-The copying, packing and summing run in a thread of this backup's own, one piece at a time, and only when the reader
-takes them: memory is bounded by some blocks, one frame and the table of payloads. The live part goes to an unnamed file
-first, so that a slow reader does not hold a transaction on live.db.
+Copying, compression and checksums run in a dedicated thread, one chunk at a time, and only as fast as the reader
+consumes them. Memory use is limited to a few blocks, one frame and the payload table. The live tables are first spooled
+to an unnamed file, so that a slow reader does not hold a transaction on live.db.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ from node.features.backup.keys import BARE_ROWS, bare_rows, lineage_of
 from node.features.backup.payloads import OBJECTS_TABLE, BackupPayloads
 from thaiyyal.api.backup import key_file_prefix
 
-_SPOOL_MEMORY_BYTES: Final = 4 << 20  # a live part up to this never touches the disk
+_SPOOL_MEMORY_BYTES: Final = 4 << 20  # live tables up to this size are spooled in memory
 _COUNT_S: Final = 2.0
 _SLEEP_RATIO: Final = 0.5
-"""Of the time that a piece took, the thread rests before the next: a backup takes at most two thirds of a core."""
+"""The thread sleeps for this fraction of its CPU time, so a backup uses at most two thirds of a core."""
 
 _in_progress: Final[WeakSet[Coordinator]] = WeakSet()
 
@@ -53,13 +53,15 @@ async def write_backup(
     cluster_id: str = "",
     logs: AsyncIterator[Frame] | None = None,
 ) -> AsyncIterator[bytes]:
-    """The bytes of a backup that holds at least everything that was acknowledged before the first is asked for.
-    `with_keys`: its key file comes first, if it has one (thaiyyal/backup_stream.py). `with_audit`: it has the
-    segments of the audit log that are on this node's disk. `logs` yields the step logs, if the backup is to have them.
+    """Yield a backup that includes everything acknowledged before the first chunk is requested.
 
-    Needs `coordinator.serve()` running. One at a time per node (Overloaded). Raises Unavailable when the stores cannot
-    be brought up to date or cannot be read, StorageFull. What came out before an error is no backup: readers refuse it,
-    as its end is missing. Close it (`aclose`) when it is not read to its end.
+    With `with_keys`, the key file comes first, if there is one (thaiyyal/api/backup.py). `with_audit` includes the
+    audit log segments on this node's disk. `logs` yields the step logs to include.
+
+    `coordinator.serve()` must be running. Call `aclose` on the iterator if it is not read to the end.
+
+    Raises Overloaded if this node is already writing a backup, Unavailable if the stores cannot be brought up to date
+    or read, and StorageFull. The output before an error lacks its trailer, so readers reject it.
     """
     if coordinator in _in_progress:
         raise Overloaded(
@@ -96,7 +98,7 @@ async def write_backup(
             for block in await loop.run_in_executor(worker, lambda: list(encoder.end())):
                 yield block
         finally:
-            # Behind the piece that may still be under way: the same thread closes what it opened.
+            # Queued after any chunk in progress, so that the thread that opened the stores closes them.
             await asyncio.shield(loop.run_in_executor(worker, _close, pieces, copy))
     finally:
         worker.shutdown(wait=False)
@@ -104,8 +106,10 @@ async def write_backup(
 
 
 async def _count_node_time(coordinator: Coordinator) -> None:
-    """A backup has no members, so nobody could add their time since the last count: what ran meanwhile would be free.
-    A cluster that commits nothing is backed up without."""
+    """Record the node time used since the last count, unless the cluster cannot commit.
+
+    A backup has no members, so this time could not be added after a restore, and the work done in it would appear free.
+    """
     if coordinator.is_leading and coordinator.state.level >= CountNodeTime.feature_level:
         with suppress(ThaiyyalError, TimeoutError):
             async with asyncio.timeout(_COUNT_S):
@@ -216,7 +220,7 @@ def _read_back(spool: IO[bytes]) -> Iterator[bytes]:
 
 
 class _CpuThrottle:
-    """Called between pieces: sleeps in proportion to what the last one took of the processor."""
+    """Sleeps between chunks, in proportion to the CPU time that the last chunk used."""
 
     def __init__(self) -> None:
         self._used = time.thread_time()

@@ -1,4 +1,4 @@
-"""The web console: its page at `/`, its files, and the stream that tells it when to look again."""
+"""The routes of the web console: its page at `/`, its assets, and the stream that tells it to refresh."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from node.features.console.files import StaticFile, read_files
 
 TAG: Final = "node"
 
-# Everything comes from this node: no other host, no inline script, no plug-in, no frame around it. `blob:` are pictures
-# that the page has fetched itself, as only its own requests carry the login; what is drawn as a picture runs no script.
+# The page loads everything from this node, and allows no inline scripts, plug-ins or framing. `blob:` is for images
+# that the page fetches itself, because only its own requests carry credentials. Images cannot run scripts.
 PAGE_POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
@@ -29,17 +29,18 @@ _PAGE_HEADERS: Final = (
     "Cross-Origin-Opener-Policy: same-origin\r\nVary: Accept, Accept-Encoding\r\n"
 ).encode()
 _FILE_HEADERS: Final = b"Vary: Accept-Encoding\r\n"
-_CACHE_FOREVER: Final = "public, max-age=31536000, immutable"  # names of assets hold their hash
+_CACHE_FOREVER: Final = "public, max-age=31536000, immutable"  # Asset names contain their hash.
 
-REPLICA_POLL_S: Final = 0.25  # between two looks at the replica: so late a change is seen at most
-LEADER_POLL_S: Final = 1.0  # the same on a node without one, which has to ask the node that leads
-FOLLOW_UP_S: Final = 1.0  # after a change, once more: what was handed out meanwhile is in no log
-QUIET_S: Final = 5.0  # without any change: round-trip times and ages still move
+# The poll interval of the local replica, and so the longest delay of a notification.
+REPLICA_POLL_S: Final = 0.25
+LEADER_POLL_S: Final = 1.0  # The poll interval of a node without a replica, which queries the leader.
+FOLLOW_UP_S: Final = 1.0  # A second event follows each change, because task dispatch is not in the log.
+QUIET_S: Final = 5.0  # The interval without changes. Round-trip times and ages still need a refresh.
 
 
 @Route("GET /", "getRoot", Permission.OPEN, {200: ""})
 async def page(call: Call) -> AnyReply:
-    """Where things are; for browsers, the web console."""
+    """Get the web console in a browser, or otherwise an index of the main API paths."""
     files = read_files()
     is_browser = any(
         name == "text/html" for name, _ in parse_accept_header(call.request.headers.get("Accept", ""))
@@ -50,7 +51,7 @@ async def page(call: Call) -> AnyReply:
 
 
 def _service_index(call: Call) -> Reply:
-    """Where things are, for someone who opens the address in a browser."""
+    """Return the JSON index of the main API paths."""
     document = {
         "service": "thaiyyal-node",
         "version": call.node.facts()["version"],
@@ -66,7 +67,7 @@ def _service_index(call: Call) -> Reply:
 
 @Route("GET /assets/{name}", "getConsoleFile", Permission.OPEN, {200: ""}, problems=(404,))
 async def asset(call: Call) -> AnyReply:
-    """A file of the web console."""
+    """Get a static file of the web console."""
     found = read_files().get(call.parameters["name"] or "/")
     if found is None:
         name = call.parameters["name"][:100]
@@ -88,9 +89,9 @@ async def asset(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def changes(call: Call) -> AnyReply:
-    """Server-sent events that say when something has changed, and every few seconds without: look again.
+    """Stream server-sent events that tell a client to refresh: after a change, and otherwise every few seconds.
 
-    They carry no state, so that a slow reader misses nothing.
+    The events carry no state, so a slow reader misses nothing.
     """
     call.query()
     return event_stream(call, _changes(call))
@@ -111,7 +112,7 @@ async def _changes(call: Call) -> AsyncGenerator[bytes, None]:
 
 
 async def _applied_index(engine: Engine) -> int:
-    """Of this node's replica; a node without one asks the node that leads."""
+    """Return the applied index of the local replica, or that of the leader if this node has no replica."""
     freshness = engine.freshness()
     if freshness is not None:
         return freshness.applied_index
@@ -127,7 +128,7 @@ def _file_reply(call: Call, file: StaticFile, headers: bytes, *, cache: str) -> 
     if file.compressed and any(
         name == "gzip" for name, _ in parse_accept_header(request_headers.get("Accept-Encoding", ""))
     ):
-        content, etag = file.compressed, f'{file.etag[:-1]}-gzip"'  # other bytes, so another tag
+        content, etag = file.compressed, f'{file.etag[:-1]}-gzip"'  # Different bytes need a different ETag.
         headers += b"Content-Encoding: gzip\r\n"
     headers += b"ETag: %b\r\n" % etag.encode()
     if etag_matches(request_headers.get("If-None-Match", ""), etag):

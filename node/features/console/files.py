@@ -1,4 +1,4 @@
-"""The built files, read once. Only what was found at the start is served: no path of a request touches the disk."""
+"""Loads the console's built files into memory once. A request path is never used to access the disk."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _TYPES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class StaticFile:
-    """`compressed` is empty where it would not be smaller, as with fonts."""
+    """A file of the console. `compressed` is empty for fonts, which compression would not make smaller."""
 
     content: bytes
     compressed: bytes
@@ -33,7 +33,7 @@ class StaticFile:
 
 @cache
 def read_files(folder: Path = STATIC) -> Mapping[str, StaticFile]:
-    """The index page under "" and the assets under their names. Empty where there is no build."""
+    """Return the assets by name, and the index page under "". The result is empty if there is no build."""
     found = {
         path.name: _read(path) for path in sorted((folder / "assets").glob("*")) if path.suffix in _TYPES
     }

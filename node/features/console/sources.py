@@ -1,4 +1,4 @@
-"""The hash of the console's sources: `python -m` this module writes it beside the build that was just made."""
+"""Hashes the console's sources. Run it with `python -m` after a build, to record the hash with the build."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ RECORD: Final = STATIC / "SOURCES"
 
 
 def sources_hash(web: Path = WEB) -> str:
-    """Of everything that a build is made from. Tests are not."""
+    """Return the hash of all build inputs, which exclude tests."""
     files = [path for path in (web / "src").rglob("*") if path.is_file() and ".test." not in path.name]
     files += [web / name for name in ("index.html", "vite.config.ts", "tsconfig.json", "package-lock.json")]
     digest = hashlib.sha256()

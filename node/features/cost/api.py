@@ -1,4 +1,4 @@
-"""/v1/cost: the folders below have the routes."""
+"""Collects the /v1/cost routes and schemas that the sub-packages define."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the leader does by itself: it has the time of nodes counted. The folders below have the rest."""
+"""The cost feature's background service, which works on the leader."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ CHECK_EVERY_S: Final = 10.0
 
 
 class CostService(BackgroundService):
-    """Of one node."""
+    """Periodically records the running time of nodes, and runs the budget monitor."""
 
     skip_on_witness = True
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         leader = node.coordinator
         return cls(leader, None if leader is None else BudgetMonitor(leader, node.start))
 
@@ -35,7 +35,7 @@ class CostService(BackgroundService):
         self._budgets = budgets
 
     async def run(self) -> None:
-        """See Part."""
+        """Count node time and monitor budgets until cancelled."""
         if self._coordinator is None:
             await asyncio.Event().wait()
         async with asyncio.TaskGroup() as group:
@@ -43,15 +43,15 @@ class CostService(BackgroundService):
                 group.create_task(self._budgets.run(), name="cost.budgets")
             while True:
                 await until_beat(CHECK_EVERY_S)
-                with suppress(ThaiyyalError):  # the next look, or the next leader, does it
+                with suppress(ThaiyyalError):  # The next check or the next leader retries.
                     await self.count_node_time_if_due()
 
     def figures(self) -> Mapping[str, Any]:
-        """See Part."""
+        """Return the budget metrics."""
         return self._budgets.metric_values() if self._budgets is not None else {}
 
     async def count_node_time_if_due(self) -> None:
-        """Raises what a proposal does."""
+        """Propose `CountNodeTime` if this node is the leader and a count is due. Raises the proposal's errors."""
         leader = self._coordinator
         if leader is None or not leader.is_leading or leader.state.level < COST_LEVEL:
             return

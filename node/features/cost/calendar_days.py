@@ -1,4 +1,4 @@
-"""Days of UTC, counted since 1970, as people write them."""
+"""Converts between ISO dates and UTC day numbers, counted from 1970."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _EPOCH_ORDINAL: Final = date(1970, 1, 1).toordinal()
 
 
 def parse_day(text: str) -> int:
-    """Of `2026-12-01`. Raises ValueError, whose text goes on from the name of the place."""
+    """Parse a date such as `2026-12-01`. Raises ValueError, with a message that is meant to follow a field name."""
     try:
         day = date.fromisoformat(text).toordinal() - _EPOCH_ORDINAL
     except ValueError:
@@ -21,7 +21,7 @@ def parse_day(text: str) -> int:
 
 
 def parse_month(text: str) -> range:
-    """The days of `2026-12`. Raises as `day_in`."""
+    """Return the days of a month such as `2026-12`. Raises ValueError, like `parse_day`."""
     found = re.fullmatch(r"(19[7-9][0-9]|[2-8][0-9]{3})-(0?[1-9]|1[0-2])", text)
     if found is None:
         raise ValueError(f"must be a month such as 2026-12, got {text[:50]!r}")
@@ -29,12 +29,12 @@ def parse_month(text: str) -> range:
 
 
 def month_containing(day: int) -> range:
-    """All days of its month."""
+    """Return all days of the month that contains this day."""
     first = date.fromordinal(_EPOCH_ORDINAL + day).replace(day=1)
     following = date(first.year + first.month // 12, first.month % 12 + 1, 1)
     return range(first.toordinal() - _EPOCH_ORDINAL, following.toordinal() - _EPOCH_ORDINAL)
 
 
 def day_text(day: int) -> str:
-    """`2026-12-01`."""
+    """Format a day number as an ISO date, such as `2026-12-01`."""
     return date.fromordinal(_EPOCH_ORDINAL + day).isoformat()

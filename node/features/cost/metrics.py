@@ -1,3 +1,3 @@
-"""The folders below have them."""
+"""Re-exports the metrics that the sub-packages define."""
 
 from node.features.cost.budgets.metrics import BUDGET_METRICS  # noqa: F401

@@ -1,4 +1,4 @@
-"""Amounts of money are whole numbers of billionths while they are split and summed, so that no digit is lost."""
+"""Money arithmetic. Amounts are integer billionths, so that splitting and summing lose no precision."""
 
 from __future__ import annotations
 
@@ -7,32 +7,35 @@ from decimal import Decimal
 from typing import Final
 
 DIGITS: Final = 9
-"""Behind the point. One token at 0.02 a million still has an amount."""
+"""The number of decimal places. One token at 0.02 per million still has a nonzero cost."""
 BILLIONTHS_PER_UNIT: Final = 1_000_000_000
 
 
 def to_decimal(billionths: int) -> Decimal:
-    """Exactly, whatever the precision of the context is."""
+    """Convert billionths to a Decimal exactly, regardless of the decimal context's precision."""
     return Decimal(f"{billionths}e-{DIGITS}")
 
 
 def format_fixed_point(units: int, digits: int = DIGITS) -> str:
-    """`12.50` of 1250 and 2. Not below 0."""
+    """Format a non-negative amount. For example, 1250 with 2 digits gives `12.50`."""
     whole, rest = divmod(units, 10**digits)
     return f"{whole}.{rest:0{digits}}" if digits else str(whole)
 
 
 def allocate_proportionally(total: int, weights: Sequence[int]) -> list[int]:
-    """Parts in proportion that add up to the total: what rounding down leaves goes to the largest remainders.
+    """Split a total in proportion to the weights, using the largest remainder method so that the parts add up.
 
-    Not all weights are 0, unless the total is."""
+    At least one weight must be nonzero, unless the total is 0.
+    """
     whole = sum(weights) or 1
     return _distribute_remainder([divmod(total * weight, whole) for weight in weights], total)
 
 
 def round_preserving_sum(amounts: Sequence[int], digits: int) -> list[int]:
-    """Billionths in units of the last of so many digits. Each goes up or down so that they add up to their sum, rounded
-    half up."""
+    """Round billionths to `digits` decimal places, and return them in units of the last place.
+
+    Each amount is rounded up or down so that the results add up to the original sum, rounded half up.
+    """
     unit = 10 ** (DIGITS - digits)
     return _distribute_remainder(
         [divmod(amount, unit) for amount in amounts], (sum(amounts) + unit // 2) // unit

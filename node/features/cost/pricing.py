@@ -1,12 +1,14 @@
-"""Quantities times prices. Nothing here is stored, and nothing reads a clock.
+"""Computes bills from usage and prices. This module stores nothing and reads no clock.
 
-All nodes of one kind and day are a pool. Of each part of what the pool costs, a usage row has the fraction
+All nodes of one class form a pool for each day. A usage row pays this fraction of each component of the pool's cost:
 
-    reserved / offered  +  seconds of slots / seconds of slots that were offered
+    reserved / offered  +  slot-seconds used / slot-seconds offered
 
-where slots have no share of countable parts. Fractions that add up to more than 1 are all scaled down; what they leave
-is idle. Amounts are rounded down to billionths and the rest goes to idle, or in a full pool to the largest line, so the
-lines add up exactly and none depends on the order of the rows.
+Slots pay no share of countable resources. If the fractions add up to more than 1, all are scaled down. Any unused
+fraction is idle cost.
+
+Amounts are rounded down to billionths. The remainder goes to idle cost, or to the largest line if the pool is full. So
+the lines add up exactly, and do not depend on the order of the rows.
 """
 
 from __future__ import annotations
@@ -32,55 +34,55 @@ if TYPE_CHECKING:
 
 HOUR_S: Final = 3600
 CHUNK_ROWS: Final = 200
-"""Rows, or lines, between two chances to let others run: about a millisecond."""
+"""The number of rows or lines to process before yielding to other tasks. This takes about a millisecond."""
 _QUANTITY_SCALE: Final = 1_000_000_000
-"""Quantities are summed as whole numbers of so many to one: sums of floats depend on their order."""
+"""Quantities are multiplied by this and summed as integers, because float sums depend on their order."""
 _SLOT_COMPONENTS: Final = (CPU, MEMORY)
 
 
 class BillLine(Struct, array_like=True, gc=False):
-    """What a workflow, or nobody, has had of one thing on one day."""
+    """The cost of one resource or meter on one day, for a workflow or for idle capacity."""
 
     day: int
-    tenant: str  # "": idle, or one of too many to tell apart
-    workflow: str  # the same
-    kind: str  # of node; "" for a meter, and for nodes without a `class`
-    what: str  # a part of the nodes' price, or a meter
-    quantity: float  # of `counted`: amount times seconds; of a meter its units
+    tenant: str  # "" for idle cost, or if there were too many to track separately.
+    workflow: str  # "" in the same cases as `tenant`.
+    kind: str  # The node class. "" for a meter, and for nodes without a `class`.
+    what: str  # A component of the node price, or a meter.
+    quantity: float  # The amount of `counted` times seconds, or a meter's units.
     billionths: int
-    counted: str  # `what`, or `slots` where these have the part
+    counted: str  # Equal to `what`, or `slots` if the component is charged by slot.
     is_meter: bool = False
     is_lost: bool = False
     is_idle: bool = False
-    is_priced: bool = True  # False: the meter has no price, or some nodes of the pool have none
+    is_priced: bool = True  # False if the meter or some nodes in the pool have no price.
 
     @property
     def amount(self) -> Decimal:
-        """With nine digits behind the point."""
+        """The cost, with nine decimal places."""
         return to_decimal(self.billionths)
 
 
 @dataclass(slots=True)
 class Bill:
-    """Of a whole one: sum of `lines` = `nodes_cost` + `meters_cost`."""
+    """A bill, or a chunk of one. In a complete bill, `lines` add up to `nodes_cost` + `meters_cost`."""
 
     lines: list[BillLine] = field(default_factory=list)
     nodes_billionths: int = 0
     meters_billionths: int = 0
-    unpriced_nodes: dict[str, float] = field(default_factory=dict)  # their labels as JSON -> seconds
+    unpriced_nodes: dict[str, float] = field(default_factory=dict)  # Seconds, by node labels as JSON.
 
     @property
     def nodes_cost(self) -> Decimal:
-        """Hours times prices, whatever ran."""
+        """The cost of all node hours, whether used or idle."""
         return to_decimal(self.nodes_billionths)
 
     @property
     def meters_cost(self) -> Decimal:
-        """Units times prices."""
+        """The cost of all metered units."""
         return to_decimal(self.meters_billionths)
 
     def add(self, chunk: Bill) -> None:
-        """Take over all of it."""
+        """Add another bill's lines and totals to this one."""
         self.lines += chunk.lines
         self.nodes_billionths += chunk.nodes_billionths
         self.meters_billionths += chunk.meters_billionths
@@ -89,26 +91,27 @@ class Bill:
 
 
 def currency_of(state: State) -> str:
-    """Empty without a price list."""
+    """Return the currency of the price list, or "" if there is no list."""
     return price_list_of(state).prices.currency
 
 
 def compute_bill(state: State, now: float, days: range) -> Bill:
-    """All at once. On an event loop take `priced_in_portions`."""
+    """Compute a bill in one blocking call. On an event loop, use `compute_bill_in_chunks`."""
     return merge_bills(_price_state(state, now, days))
 
 
 async def compute_bill_in_chunks(state: State, now: float, days: range) -> AsyncIterator[Bill]:
-    """Small bills that together are that of `priced`; others run in between, and may change the state.
+    """Yield partial bills that add up to the result of `compute_bill`.
 
-    Each row is read once, so the lines add up all the same."""
+    Other tasks run between chunks and may change the state. Each row is read only once, so the lines still add up.
+    """
     for chunk in _price_state(state, now, days):
         yield chunk
         await asyncio.sleep(0)
 
 
 def merge_bills(bills: Iterator[Bill]) -> Bill:
-    """Of portions."""
+    """Combine partial bills into one."""
     bill = Bill()
     for chunk in bills:
         bill.add(chunk)
@@ -118,7 +121,7 @@ def merge_bills(bills: Iterator[Bill]) -> Bill:
 def price_usage(
     prices: Prices, usage: Mapping[UsageKey, UsageRow], nodes: Mapping[NodeTimeKey, Quantities], days: range
 ) -> Iterator[Bill]:
-    """The same of plain rows, day after day. Some portions are empty."""
+    """Yield partial bills for usage and node time rows, day by day. Some are empty."""
     by_day: dict[int, tuple[list[NodeTimeKey], list[UsageKey]]] = {}
     keys = list(usage)
     for node_key in nodes:
@@ -147,7 +150,7 @@ def _price_state(state: State, now: float, days: range) -> Iterator[Bill]:
 
 
 class _Pool:
-    """The nodes of one kind on one day."""
+    """The nodes of one class on one day."""
 
     def __init__(self, day: int, kind: str) -> None:
         self.day, self.kind = day, kind
@@ -157,12 +160,12 @@ class _Pool:
 
 
 class _CostComponent:
-    """One part of what a pool costs, and those who have had some of it."""
+    """One component of a pool's cost, such as CPU, and the lines that share it."""
 
     def __init__(self, pool: _Pool, name: str) -> None:
         self._pool, self._name = pool, name
         self.cost = 0
-        self._lines: list[BillLine] = []  # until they are split, `billionths` has the quantity in _FINE
+        self._lines: list[BillLine] = []  # Until `split` runs, `billionths` holds the scaled quantity.
         self._used = {name: 0, SLOTS: 0}
 
     def claim(self, key: UsageKey, counted: str, quantity: float, is_lost: bool) -> None:
@@ -187,7 +190,7 @@ class _CostComponent:
     def split(self) -> Iterator[Bill]:
         pool, name = self._pool, self._name
         own, slots = pool.offered.get(name, 0), pool.offered.get(SLOTS, 0)
-        # Both fractions over one denominator. What was not offered at all has no share.
+        # Put both fractions over a common denominator. A resource that was never offered gets no share.
         capacity = (own or 1) * (slots or 1)
         weight = {name: (slots or 1) if own else 0, SLOTS: (own or 1) if slots else 0}
         used = sum(scaled * weight[counted] for counted, scaled in self._used.items())
@@ -224,12 +227,13 @@ def _rank(line: BillLine) -> tuple[int, str, str, str, bool]:
 
 
 class _DayPricer:
-    """First all nodes are paid for, then the usage is read."""
+    """Prices one day. All nodes must be priced before any usage is added."""
 
     def __init__(self, day: int, chooser: PriceLookup) -> None:
         self._day, self._chooser = day, chooser
         self.pools: dict[str, _Pool] = {}
-        self._per_unit: dict[str, tuple[int, int] | None] = {}  # of a meter: billionths, as a fraction
+        # Each meter's unit price in billionths, as a fraction.
+        self._per_unit: dict[str, tuple[int, int] | None] = {}
 
     def price_nodes(self, nodes: Mapping[NodeTimeKey, Quantities]) -> Bill:
         bill = Bill()
@@ -258,10 +262,10 @@ class _DayPricer:
         return bill
 
     def add_usage(self, usage: Mapping[UsageKey, UsageRow], keys: list[UsageKey]) -> Bill:
-        """The lines of meters. Those of nodes wait in their parts."""
+        """Add usage rows, and return their meter lines. Node lines stay in their components until those are split."""
         bill = Bill()
         for key in keys:
-            if (row := usage.get(key)) is None:  # its day has been dropped meanwhile
+            if (row := usage.get(key)) is None:  # Its day has been deleted in the meantime.
                 continue
             for kind, occupied in row.occupied.items():
                 if (pool := self.pools.get(kind)) is not None:

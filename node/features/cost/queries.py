@@ -1,4 +1,4 @@
-"""What any node asks the leader: the folders below have it."""
+"""Re-exports the leader queries and mutations that the sub-packages define."""
 
 from node.features.cost.budgets.queries import DeleteBudgetMutation, GetBudget, ListBudgets, PutBudgetMutation  # noqa: F401
 from node.features.cost.prices.queries import GetPrices, SetPricesMutation  # noqa: F401

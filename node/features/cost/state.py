@@ -1,4 +1,4 @@
-"""What is replicated: the folders below have it."""
+"""Re-exports the replicated state definitions of the sub-packages."""
 
 from node.features.cost.budgets.state import (  # noqa: F401
     DeleteBudget,

@@ -1,4 +1,4 @@
-"""/v1/dead-letters: steps that failed for good and wait; to look at, and to decide about, one or many."""
+"""The routes of /v1/dead-letters: inspect, redrive, resolve and purge dead letters, singly or in bulk."""
 
 from __future__ import annotations
 
@@ -64,19 +64,22 @@ AgeS = Annotated[float, Meta(ge=0, le=age_s_max)]
 
 
 class RedriveBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/dead-letters/{id}/redrive`; `input` is the value that the step gets in place of the one it had."""
+    """The body of `POST /v1/dead-letters/{id}/redrive`. `input` replaces the step's original input."""
 
     input: AnyValue | UnsetType = UNSET
 
 
 class ResolveBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/dead-letters/{id}/resolve`; `value` is taken as the result of the step."""
+    """The body of `POST /v1/dead-letters/{id}/resolve`. `value` becomes the result of the step."""
 
     value: AnyValue
 
 
 class LettersBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/dead-letters:redrive` and `:purge`: those that match every field; `all` where there is none."""
+    """The body of `POST /v1/dead-letters:redrive` and `:purge`.
+
+    It selects the dead letters that match every given field. To select all without a filter, set `all`.
+    """
 
     queue: Text | None = None
     workflow: Text | None = None
@@ -122,7 +125,7 @@ _INPUTS_QUERY: Final = query("inputs", {"enum": ["0", "1"]}, "1 adds what the st
     is_region_local=True,
 )
 async def list_dead_letters(call: Call) -> AnyReply:
-    """Steps that failed for good and wait, newest first."""
+    """List dead letters, newest first. A dead letter is a step that has failed permanently and is waiting."""
     query = call.query()
     limit = query.integer("limit", 50)
     page = await call.call_leader(
@@ -148,7 +151,7 @@ async def list_dead_letters(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def groups(call: Call) -> AnyReply:
-    """Dead letters whose failures are alike, by fingerprint, largest group first."""
+    """Group dead letters with similar failures by fingerprint, largest group first."""
     query = call.query()
     limit = query.integer("limit", 100)
     found = await call.call_leader(
@@ -176,7 +179,7 @@ async def groups(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def get_dead_letter(call: Call) -> AnyReply:
-    """One dead letter."""
+    """Get a dead letter."""
     inputs = call.query().flag("inputs")
     return Reply(
         as_json(_dead_letter_object(await call.call_leader(GetDeadLetter(_id(call), with_inputs=inputs))))
@@ -194,9 +197,9 @@ async def get_dead_letter(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def export(call: Call) -> AnyReply:
-    """All that match, one JSON object per line, newest first.
+    """Export all matching dead letters as one JSON object per line, newest first.
 
-    An export that cannot be finished is cut off.
+    If an error occurs during the export, the response is cut off.
     """
     query = call.query()
     inputs = query.flag("inputs")
@@ -217,7 +220,7 @@ async def _export_lines(
                 try:
                     dead_letter = await call.call_leader(GetDeadLetter(dead_letter.id, with_inputs=True))
                 except NotFound:
-                    continue  # decided about meanwhile
+                    continue  # It was handled in the meantime.
             lines.append(msgspec_json.encode(_dead_letter_object(dead_letter)) + b"\n")
         if lines:
             yield b"".join(lines)
@@ -226,7 +229,7 @@ async def _export_lines(
         page = await call.call_leader(ListDeadLetters(criteria, limit=_EXPORT_PAGE, cursor=page.cursor))
 
 
-# --- deciding --------------------------------------------------------------------------------------------
+# --- redrive, resolve and purge -----------------------------------------------------------------------------
 
 
 async def _execution(call: Call) -> str:
@@ -269,9 +272,9 @@ async def redrive(call: Call) -> AnyReply:
     row="dead_letters id",
 )
 async def resolve(call: Call) -> AnyReply:
-    """Take a value as the result of its step, and go on.
+    """Supply the result of the failed step, and continue the execution.
 
-    409 where a value cannot stand in for it.
+    The response is 409 if the step's result cannot be supplied.
     """
     fields = await call.read(ResolveBody)
     value = encode_raw_json(bytes(fields.value), "value")
@@ -289,7 +292,7 @@ async def resolve(call: Call) -> AnyReply:
     row="dead_letters id",
 )
 async def purge(call: Call) -> AnyReply:
-    """Its step fails after all, with the error that it had."""
+    """Purge a dead letter, so that its step fails with its original error."""
     if call.request.body_exists:
         await call.body()
     view = await change_one(call.call_leader, _id(call), "purge")
@@ -308,9 +311,9 @@ async def purge(call: Call) -> AnyReply:
     row="dead_letters",
 )
 async def redrive_all(call: Call) -> AnyReply:
-    """Try the steps of all that match again; with dry_run say how many and show some.
+    """Redrive all matching dead letters. With `dry_run`, return only their count and a sample.
 
-    Those that matched at the beginning.
+    Dead letters that are created after the request starts are not affected.
     """
     return await _change_all(call, "redrive")
 
@@ -327,9 +330,9 @@ async def redrive_all(call: Call) -> AnyReply:
     row="dead_letters",
 )
 async def purge_all(call: Call) -> AnyReply:
-    """End the executions of all that match with the errors of their steps; with dry_run say how many.
+    """Purge all matching dead letters, which fails their executions. With `dry_run`, only count them.
 
-    Those that matched at the beginning.
+    Dead letters that are created after the request starts are not affected.
     """
     return await _change_all(call, "purge")
 
@@ -354,7 +357,7 @@ async def _expand_execution_id(call: Call, criteria: DeadLetterFilter) -> DeadLe
 
 
 def _parse_filter(query: QueryParameters) -> DeadLetterFilter:
-    """The filter of a query. Raises ApiError."""
+    """Build a filter from the query string. Raises `ApiError`."""
     given: dict[str, Any] = {}
     for name in _TEXT_FILTERS:
         if name in query:
@@ -374,7 +377,7 @@ def _parse_filter(query: QueryParameters) -> DeadLetterFilter:
 
 
 def _build_filter(given: dict[str, Any]) -> DeadLetterFilter:
-    """Ages become times, by the clock of this node."""
+    """Build a filter, converting ages to timestamps with this node's clock."""
     now = time.time()
     older, newer = given.pop("older_than_s", None), given.pop("newer_than_s", None)
     if older is not None:

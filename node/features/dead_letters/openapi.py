@@ -1,4 +1,4 @@
-"""Dead letters."""
+"""The OpenAPI schemas of the dead-letter routes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, TIME, TIME_OR_NUL
 SCHEMAS: Final[dict[str, Json]] = {
     "LettersBody": {
         "properties": {
-            # a text is taken, the id of a workflow; this is what clients are made from
+            # The route actually accepts a string, the workflow ID. Clients are generated from this schema.
             "workflow": {
                 "type": "object",
                 "description": "A payload: {nodes: […], edges: […]}, as the editor exports it.",

@@ -1,8 +1,8 @@
-"""What is asked about dead letters, and done to them.
+"""The leader queries and mutations for dead letters.
 
-A change of many letters is a row of commands, each of a bounded piece, each repeated safely: the leader joins what it
-is doing already, and what an earlier leader has done is gone from the table. Letters that are made meanwhile have
-greater numbers than the one that was the newest at the beginning, so nothing is touched twice.
+A bulk change is a sequence of commands, each for a chunk of limited size. A chunk is safe to retry: the leader joins a
+request that is already running, and dead letters that an earlier leader has handled are no longer in the table. Dead
+letters created in the meantime have higher numbers than the newest one at the start, so nothing is changed twice.
 """
 
 from __future__ import annotations
@@ -49,15 +49,15 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 SAMPLE_SIZE: Final = 5
-"""Letters that a preview shows."""
+"""The number of dead letters that a dry run shows."""
 CHUNK_SIZE: Final = 500
-"""Letters of one piece of a change of many."""
-_SCAN_CHUNK_SIZE: Final = 2000  # letters looked at in one turn of the loop: about 2 ms
-_CHANGED_PER_COMMAND: Final = 100  # letters: each may end an execution
+"""The number of dead letters in one chunk of a bulk change."""
+_SCAN_CHUNK_SIZE: Final = 2000  # Dead letters scanned before yielding to the event loop (about 2 ms).
+_CHANGED_PER_COMMAND: Final = 100  # Limited, because each dead letter may end an execution.
 
 
 class ListDeadLetters(Query[DeadLetterPage], frozen=True, tag=1):
-    """Newest first. The cursor is the id of the last letter."""
+    """Lists dead letters, newest first. The cursor is the ID of the last one on the previous page."""
 
     method = "engine.letters"
     asked_by = "any node"
@@ -82,7 +82,7 @@ class ListDeadLetters(Query[DeadLetterPage], frozen=True, tag=1):
 
 
 class GroupDeadLetters(Query[DeadLetterGroups], frozen=True, tag=2):
-    """By fingerprint, largest first."""
+    """Groups dead letters by fingerprint, largest group first."""
 
     method = "engine.letters"
     asked_by = "any node"
@@ -121,7 +121,7 @@ class GroupDeadLetters(Query[DeadLetterGroups], frozen=True, tag=2):
 
 
 class GetDeadLetter(Query[DeadLetterView], frozen=True, tag=3):
-    """NotFound when it waits no more. `with_inputs`: with what its step gets."""
+    """Returns a dead letter, optionally with its step's inputs. Raises `NotFound` if it no longer waits."""
 
     method = "engine.letters"
     asked_by = "any node"
@@ -140,20 +140,21 @@ class GetDeadLetter(Query[DeadLetterView], frozen=True, tag=3):
             inputs = {program.plan.step_ids[step]: value for step, value in values.items()}
             view = replace(view, inputs=inputs, item=item)
         writes = (await report_writes(leader, x, program, dead_letter)).writes
-        # Below feature level 20 the report is empty, but the letter's error still shows the doubt of its own write.
+        # Below feature level 20 the report is empty, but the error still shows whether the step's own write is in
+        # doubt.
         is_own_doubt = view.in_doubt and program.writes[dead_letter.segment]
         return replace(view, writes=writes, in_doubt=is_own_doubt or any(write.in_doubt for write in writes))
 
 
 class PreviewDeadLetters(Query[DeadLetterBulkResult], frozen=True, tag=4):
-    """What a change of many would touch: a dry run."""
+    """Counts and samples the dead letters that a bulk change would affect."""
 
     method = "engine.letters"
     asked_by = "any node"
     filter: DeadLetterFilter
 
     async def execute(self, leader: Coordinator) -> DeadLetterBulkResult:
-        matched = up_to = 0  # the newest that matches: others are none of the caller's business
+        matched = up_to = 0  # `up_to` is the newest match, so it reveals nothing about other dead letters.
         sample: list[DeadLetterView] = []
         async for dead_letter in _matching(leader, self.filter):
             matched += 1
@@ -164,8 +165,12 @@ class PreviewDeadLetters(Query[DeadLetterBulkResult], frozen=True, tag=4):
 
 
 class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
-    """`execution_id` is that of the letter: a repetition finds there what became of it. `value`: of a redrive the
-    edited input, if any; of a resolve the result. NotFound; Conflict when it cannot be used there, with the reason."""
+    """Redrives, resolves or purges one dead letter.
+
+    `execution_id` is the dead letter's execution, in which a retried request finds the earlier outcome. `value` is the
+    edited input of a redrive, if any, or the result for a resolve. Raises `NotFound`, or `Conflict` with the reason if
+    the value cannot be used.
+    """
 
     asked_by = "any node"
     action: DeadLetterAction
@@ -215,7 +220,7 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
         await leader.propose(as_intervention(command, about, leader.cluster_level()), size=len(value or b""))
 
     async def _is_done(self, leader: Coordinator) -> bool:
-        """Is the letter gone because of exactly this?"""
+        """Return whether the execution's journal shows this action for this dead letter."""
         kind = {"redrive": EntryKind.REDRIVEN, "purge": EntryKind.PURGED, "resolve": EntryKind.RESOLVED}[
             self.action
         ]
@@ -227,7 +232,7 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
 
 
 class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41):
-    """A bounded piece of a change of many letters: oldest first, behind number `after`."""
+    """Applies one chunk of a bulk change, oldest first, to dead letters with numbers above `after`."""
 
     asked_by = "any node"
     action: BulkAction
@@ -240,7 +245,8 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
         chosen: list[int] = []
         after: int | None = None
         sees = leader.authorizer.visibility_filter()
-        if sees is not None and not self.after:  # where some wait for an agreement, all do
+        # If any workflow needs approval, the whole change waits for it.
+        if sees is not None and not self.after:
             for workflow_id in sorted(
                 {dead_letter.workflow_id async for dead_letter in _matching(leader, self.filter)}
             ):
@@ -273,7 +279,7 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
             batch = chosen[start : start + _CHANGED_PER_COMMAND]
             try:
                 done += len(await leader.propose(self._command(leader, batch), size=9 * len(batch)))
-            except NotFound:  # the only one of its command, and gone
+            except NotFound:  # The command's only dead letter is already gone.
                 continue
         return DeadLetterChunkResult(done, after)
 
@@ -293,12 +299,12 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
 async def change_one(
     call_leader: LeaderCaller, id: str, action: DeadLetterAction, value: bytes | None = None
 ) -> ExecutionView:
-    """Durable when it returns. See ChangeLetter."""
+    """Change one dead letter, and return once the change is durable. See `ChangeDeadLetter`."""
     return await call_leader(ChangeDeadLetter(action, id, await execution_of(call_leader, id), value))
 
 
 async def execution_of(call_leader: LeaderCaller, id: str) -> str:
-    """Of a letter."""
+    """Return the execution ID of a dead letter."""
     with masked_reads():
         return (await call_leader(GetDeadLetter(id))).execution_id
 
@@ -306,7 +312,10 @@ async def execution_of(call_leader: LeaderCaller, id: str) -> str:
 async def change_all(
     call_leader: LeaderCaller, action: BulkAction, filter: DeadLetterFilter, *, dry_run: bool = False
 ) -> DeadLetterBulkResult:
-    """In bounded pieces. What is done is durable; broken off, it may be repeated with the same `up_to`."""
+    """Redrive or purge all matching dead letters in chunks.
+
+    Each finished chunk is durable. An interrupted change can be retried with the same `up_to`.
+    """
     preview = await call_leader(PreviewDeadLetters(filter))
     if dry_run:
         return preview
@@ -338,7 +347,10 @@ def _find(leader: Coordinator, id: str) -> DeadLetter:
 async def _matching(
     leader: Coordinator, filter: DeadLetterFilter, *, below: int | None = None
 ) -> AsyncIterator[DeadLetter]:
-    """Newest first; what goes in the middle is left out. A long look lets others run."""
+    """Yield the matching dead letters that the caller may see, newest first.
+
+    A long scan yields to the event loop, and skips dead letters that are removed in the meantime.
+    """
     dead_letters, sees = leader.state.deadletters, leader.authorizer.visibility_filter()
     if filter.execution is None:
         numbers = list(dead_letters.letters)
@@ -360,7 +372,7 @@ async def _matching(
 
 
 def _check_loop_can_redrive(leader: Coordinator, dead_letter: DeadLetter) -> None:
-    """Raise Conflict if the letter is a loop that would fail again at once, because it could repeat writes."""
+    """Raise `Conflict` if the dead letter is a loop that would fail again, because it could repeat writes."""
     x = leader.state.executions[dead_letter.execution_id]
     program = leader.state.definitions[x.plan].program
     if is_loop(program, dead_letter.segment):

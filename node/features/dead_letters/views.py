@@ -1,4 +1,4 @@
-"""Dead letters as an operator sees them, and how the leader makes that of its state."""
+"""The filters and views of dead letters, which the leader builds from its state."""
 
 from __future__ import annotations
 
@@ -24,11 +24,14 @@ DeadLetterAction = Literal["redrive", "resolve", "purge"]
 BulkAction = Literal["redrive", "purge"]
 DeadLetterKind = Literal["dead_letter", "pause"]
 
-SHOWN_CHARS_MAX: Final = 1000  # of an error text in a list
+SHOWN_CHARS_MAX: Final = 1000  # The longest error message in a list.
 
 
 class DeadLetterFilter(Struct, array_like=True, frozen=True, kw_only=True):
-    """Which letters; None: any. Times are cluster time. `up_to` is a number: later letters do not count."""
+    """Selects dead letters. A field that is None matches everything.
+
+    Times are in cluster time. `up_to` is the highest dead letter number to include.
+    """
 
     queue: str | None = None
     workflow: str | None = None
@@ -38,13 +41,13 @@ class DeadLetterFilter(Struct, array_like=True, frozen=True, kw_only=True):
     tenant: str | None = None
     kind: str | None = None
     execution: str | None = None
-    before: float | None = None  # dead since then or longer
+    before: float | None = None  # Created at or before this time.
     since: float | None = None
     up_to: int | None = None
 
 
 class FailedAttemptView(Struct, frozen=True, array_like=True):
-    """One of the last attempts."""
+    """One of the step's most recent failed attempts."""
 
     at: float
     attempt: int
@@ -53,7 +56,7 @@ class FailedAttemptView(Struct, frozen=True, array_like=True):
 
 
 class DeadLetterInputsView(Struct, frozen=True, array_like=True):
-    """What the step gets, by reference: results of these steps of its execution, and the item of its loop."""
+    """A summary of a step's inputs: the steps whose results it gets, and whether it has a loop item."""
 
     steps: list[str]
     has_item: bool
@@ -62,8 +65,11 @@ class DeadLetterInputsView(Struct, frozen=True, array_like=True):
 
 
 class DeadLetterView(Struct, frozen=True, kw_only=True, array_like=True):
-    """A step that waits after its last attempt. `no_edit` and `no_value` say why its input cannot be edited, why no
-    value can stand in for its result; empty: it can."""
+    """A step that waits after its last attempt has failed.
+
+    `no_edit` says why its input cannot be edited, and `no_value` why its result cannot be supplied. Each is empty if
+    the action is possible.
+    """
 
     id: str
     kind: DeadLetterKind
@@ -85,21 +91,21 @@ class DeadLetterView(Struct, frozen=True, kw_only=True, array_like=True):
     payload: DeadLetterInputsView
     no_edit: str = ""
     no_value: str = ""
-    inputs: dict[str, BigValue] | None = None  # where asked for: by step
+    inputs: dict[str, BigValue] | None = None  # By step ID. Set only on request.
     item: BigValue | None = None
     in_doubt: bool = False  # a write of the step, of its loop or of its child may have taken effect
-    writes: list[WriteView] | None = None  # only in the view of a single letter
+    writes: list[WriteView] | None = None  # Not set in lists.
 
 
 class DeadLetterPage(Struct, frozen=True, array_like=True):
-    """Newest first; `cursor` continues after the last item, None at the end."""
+    """A page of dead letters, newest first. `cursor` continues after the last item, and is None at the end."""
 
     items: list[DeadLetterView]
     cursor: str | None
 
 
 class DeadLetterGroup(Struct, frozen=True, kw_only=True, array_like=True):
-    """Letters of one fingerprint; `sample` is the newest of them."""
+    """The dead letters with one fingerprint. `sample` is the ID of the newest."""
 
     fingerprint: str
     count: int
@@ -114,7 +120,7 @@ class DeadLetterGroup(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class DeadLetterGroups(Struct, frozen=True, array_like=True):
-    """The largest groups, and how many letters and groups there are in all."""
+    """The largest groups, with the total numbers of dead letters and groups."""
 
     groups: list[DeadLetterGroup]
     letters: int
@@ -122,25 +128,28 @@ class DeadLetterGroups(Struct, frozen=True, array_like=True):
 
 
 class DeadLetterBulkResult(Struct, frozen=True, kw_only=True, array_like=True):
-    """What was asked for many letters. `done` counts what is known to be done by this call: it may be less than
-    `matched` where others were at work, or the leader changed in the middle."""
+    """The result of a bulk change.
+
+    `done` counts the changes that this request is known to have made. It can be less than `matched` after concurrent
+    changes or a change of leader.
+    """
 
     matched: int
     done: int
-    up_to: int  # the newest letter that was meant: repeat with it, and no later one is touched
+    up_to: int  # The newest match. A retry with this number leaves later dead letters alone.
     sample: list[DeadLetterView]
     dry_run: bool
 
 
 class DeadLetterChunkResult(Struct, frozen=True, array_like=True):
-    """`after` of the next piece, None when this was the last one."""
+    """The result of one chunk. `after` is the cursor for the next chunk, or None if this was the last."""
 
     done: int
     after: int | None
 
 
 def matches(filter: DeadLetterFilter, dead_letter: DeadLetter) -> bool:
-    """Whether the letter is one of them."""
+    """Return whether the dead letter matches the filter."""
     return (
         (filter.queue is None or dead_letter.queue == filter.queue)
         and (filter.workflow is None or dead_letter.workflow_id == filter.workflow)
@@ -157,7 +166,7 @@ def matches(filter: DeadLetterFilter, dead_letter: DeadLetter) -> bool:
 
 
 def dead_letter_inputs(state: State, dead_letter: DeadLetter) -> tuple[dict[int, bytes], bytes | None]:
-    """What the step gets: results by step, and what it knows of its loop's round."""
+    """Return the inputs of the failed step: upstream results by step index, and its loop item, if any."""
     x = state.executions[dead_letter.execution_id]
     program = state.definitions[x.plan].program
     scope = scope_at(x, program, dead_letter.segment, dead_letter.path)

@@ -1,11 +1,11 @@
-"""The HTTP API once more, as one typed question; and subscriptions that go on at any node.
+"""The GraphQL API: typed queries over the HTTP API, and subscriptions that can resume on any node.
 
-Documents are resolved by a process of their own (node/graphql). Here is the node's side:
+A subprocess (`resolver/`) resolves the documents. The other modules run in the node. Start with `dispatch.py`.
 
-    api.py           the routes; sockets.py and streams.py, the two transports of subscriptions
-    asking.py        from what a client sends to its answer, or its messages
-    background.py    the process; way_back.py carries out what it asks for
-    changes.py       who follows `changes`; watch.py and questions.py, what the leader knows of them
-    following.py     who follows the events or the lines of one execution
-    documents.py     trusted documents, with state.py
+    api.py                 the routes; sockets.py and sse.py are the subscription transports
+    dispatch.py            turns a client's request into a response or a stream of messages
+    background.py          manages the subprocess; api_bridge.py runs the operations that it requests
+    changes.py             the `changes` subscription; change_tracker.py and queries.py poll the leader
+    execution_streams.py   the `events` and `logs` subscriptions
+    documents.py           trusted documents, which state.py stores
 """

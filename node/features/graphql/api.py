@@ -1,4 +1,4 @@
-"""/v1/graphql, as the specification of GraphQL over HTTP has it."""
+"""The routes of `/v1/graphql`, which follow the GraphQL over HTTP specification."""
 
 from __future__ import annotations
 
@@ -27,12 +27,13 @@ from node.features.graphql.responses import encode_response
 from node.features.graphql.sockets import socket_for
 from node.features.graphql.sse import EVENT_STREAM, stream_of
 
+# re-exported so that route discovery finds them
 __all__ = [
     "delete_document",
     "get_document",
     "list_documents",
     "put_document",
-]  # routes, which are looked for here
+]
 
 TAG: Final = "graphql"
 TAG_ABOUT: Final = "All other operations as one typed question, and subscriptions"
@@ -53,13 +54,13 @@ _STATUSES: Final = {"forbidden": 403, "not_found": 404, "document_unknown": 404,
     is_envelope=True,
 )
 async def post(call: Call) -> AnyReply:
-    """Run a query, mutations or a subscription; each field needs the permission of its own operation."""
+    """Run a GraphQL query, mutation or subscription; each field requires its own operation's permission."""
     if "Content-Type" not in call.request.headers:
         raise ApiError(
             "unsupported_media_type", "the body is not declared as anything; GraphQL takes application/json"
         )
     body = await call.read(GraphqlBody)
-    call.request.taken = None  # a subscription keeps its request
+    call.request.taken = None  # release the body, because a subscription retains its request
     return await _respond(call, body)
 
 
@@ -85,7 +86,7 @@ async def _open_socket(call: Call) -> AnyReply:
     socket=Route("GET /v1/graphql", "getGraphql", Permission.OPEN, {}, is_envelope=True)(_open_socket),
 )
 async def get(call: Call) -> AnyReply:
-    """The same without mutations; or open a websocket with the protocol graphql-transport-ws."""
+    """Run a GraphQL query or subscription, or open a WebSocket that uses the graphql-transport-ws protocol."""
     given = call.query()
     objects = [await _json_of(call, name, given.get(name) or "null") for name in ("variables", "extensions")]
     body = GraphqlBody(given.get("query"), given.get("documentId"), given.get("operationName"), *objects)
@@ -101,7 +102,7 @@ async def _json_of(call: Call, name: str, text: str) -> msgspec.Raw:
 
 
 async def _respond(call: Call, body: GraphqlBody) -> AnyReply:
-    """Who takes both gets one answer as JSON, and many as a stream."""
+    """Run the request. A subscription is streamed, and a single result uses the client's preferred media type."""
     request = call.request
     known = [
         name

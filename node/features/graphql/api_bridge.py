@@ -1,5 +1,7 @@
-"""What the process asks for is carried out by the handlers of the HTTP API, for the caller of the request that it works
-on. So permissions, tenants, quotas, the audit log, sealed values and forwarding are those of the routes themselves."""
+"""Runs the resolver's requests through the HTTP API's handlers, on behalf of the original caller.
+
+Permissions, tenants, quotas, auditing, encryption and forwarding therefore work exactly as they do for the routes.
+"""
 
 from __future__ import annotations
 
@@ -41,12 +43,8 @@ from node.features.graphql.resolver.messages import (
 )
 
 _PATH_PARAMETER: Final = re.compile(r"\{(\w+)\}")
-_FORWARDED_HEADERS: Final = (
-    "traceparent",
-    "tracestate",
-    "Host",
-    "User-Agent",
-)  # with a mutation, for its span
+# for the trace span of a mutation
+_FORWARDED_HEADERS: Final = ("traceparent", "tracestate", "Host", "User-Agent")
 _WAITS: Final = re.compile(r"(^|&)wait_s=")
 _KEY_CHARS_MAX: Final = idempotency_key_chars_max - 2
 _APPROVAL_LOCATION: Final = b"Location: /v1/decisions/"
@@ -56,7 +54,7 @@ Work = Callable[[], Coroutine[Any, Any, None]]
 
 @Route("GET /v1/changes", "followChanges", Permission.READ, {200: ""}, resource="Some")
 async def get_changes_cursor(call: Call) -> AnyReply:
-    """For whoever may follow changes; it has no address of its own."""
+    """Return the current changes cursor to a caller who may follow changes. This route has no URL of its own."""
     call.check_level(GRAPHQL_LEVEL, "subscriptions to `changes`")
     cursor = cursor_of(
         call.node.service(GraphqlResolverService).cluster_id,
@@ -66,11 +64,11 @@ async def get_changes_cursor(call: Call) -> AnyReply:
 
 
 class _Routes(dict[str, Route]):
-    """Of one server, by their names."""
+    """The routes of one server, keyed by operation name."""
 
 
 def route_of(server: ApiServer, operation: str) -> Route:
-    """Raises KeyError."""
+    """Return the route of an operation. Raises `KeyError`."""
     routes = server.singleton(_Routes)
     if not routes:
         routes |= {each.name: each for each in server.router.routes if not each.is_envelope}
@@ -79,7 +77,7 @@ def route_of(server: ApiServer, operation: str) -> Route:
 
 
 def inner_call(call: Call, request: OperationRequest, headers: Mapping[str, str] | None = None) -> Call:
-    """As if the caller had sent it by itself."""
+    """Return the call for `request`, as if the caller had sent it directly."""
     route = route_of(call.server, request.operation)
     form, names = _path_of(route.path)
     target = form.format(*[quote(part, safe="") for part in request.path])
@@ -105,7 +103,10 @@ def _path_of(path: str) -> tuple[str, list[str]]:
 
 
 class GraphqlApiBridge:
-    """Of one job. `statuses`: those of all replies that were no success. `mutations`: how many were begun."""
+    """Runs the HTTP API operations of one GraphQL job.
+
+    `statuses` collects the statuses of failed replies, and `mutations` counts the mutations that were started.
+    """
 
     def __init__(self, call: Call) -> None:
         self._call = call
@@ -114,7 +115,10 @@ class GraphqlApiBridge:
         self._bytes = 0
 
     async def resolve(self, job: GraphqlJob) -> JobDone | SubscriptionSpec:
-        """Raises Unavailable when the process is lost, and OutcomeUnknown when that was behind a mutation."""
+        """Run a job in the resolver process.
+
+        If the process is lost, raises `Unavailable`, or `OutcomeUnknown` if a mutation had already started.
+        """
         call = self._call
         job = replace(job, request_id=call.caller.request_id)
         try:
@@ -155,7 +159,7 @@ class GraphqlApiBridge:
         return cast(list[messages.OperationReply], replies)
 
     async def _run_concurrently(self, requests: list[OperationRequest], works: list[Work]) -> None:
-        """Those that wait for something hold no other back."""
+        """Run the requests as a batch. Long polls run separately, so that they do not delay the others."""
         waits = [_WAITS.search(each.query) is not None for each in requests]
         if not any(waits):
             await self._call.node.engine.together(works)
@@ -181,7 +185,7 @@ class GraphqlApiBridge:
         return await call.server.dispatch_inner(inner)
 
     async def _read(self, request: OperationRequest) -> AnyReply:
-        """Raises TooLarge, also for what was asked for before the limit was reached."""
+        """Run a read. Raises `TooLarge` once `read_bytes_max` is exceeded, even if the read started before that."""
         if self._bytes <= limits.read_bytes_max:
             reply = await self._call.server.dispatch_inner(inner_call(self._call, request))
             if self._bytes <= limits.read_bytes_max:
@@ -191,7 +195,7 @@ class GraphqlApiBridge:
         )
 
     def _headers(self, request: OperationRequest) -> dict[str, str]:
-        """Of a mutation. Raises ApiError."""
+        """Return the headers for a mutation, with a derived idempotency key. Raises `ApiError`."""
         given = self._call.request.headers
         headers = {name: given[name] for name in _FORWARDED_HEADERS if name in given}
         key = idempotency_key_of(self._call, None) if self._call.request.method == "POST" else None
@@ -209,7 +213,7 @@ class GraphqlApiBridge:
         return error_reply(error, self._call.caller.request_id)
 
     def _as_message(self, reply: AnyReply) -> messages.OperationReply:
-        if not isinstance(reply, Reply):  # the node stops
+        if not isinstance(reply, Reply):  # the node is stopping
             reply = self._error_reply(Unavailable("the node has given no answer"))
         self._bytes += len(reply.body)
         if reply.status >= 400:

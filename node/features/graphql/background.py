@@ -1,5 +1,7 @@
-"""The process that resolves GraphQL (node/graphql): started by the first request, ended when nobody has asked for a
-while. A node at which nobody asks has none, and one whose process dies notices nothing but that."""
+"""Manages the GraphQL resolver process, which starts on the first request and stops after an idle period.
+
+A node without GraphQL traffic has no such process, and a crash of the process does not otherwise affect the node.
+"""
 
 from __future__ import annotations
 
@@ -38,14 +40,14 @@ from node.worker.settings import helper_process_environment
 log = logging.getLogger(__name__)
 
 jobs_max: Final = 256
-"""Requests that are under way; one more is refused. Messages of subscriptions have a bound of their own."""
+"""The maximum number of concurrent requests. More are rejected. Subscription messages have their own limit."""
 jobs_of_caller_max: Final = 64
 UNRESPONSIVE_S_MAX: Final = limits.query_s_max + 5.0
-"""The process ends a job itself after `query_s_max`; one that does not is stuck, and is killed."""
+"""The process stops a job itself after `query_s_max`. If it has not responded by this time, it is killed."""
 START_S_MAX: Final = 60.0
 IDLE_S: Final = 600.0
 _MESSAGE_BYTES_MAX: Final = 2 * limits.answer_bytes_max
-_PAUSE_S: Final = 1.0  # after a start that has failed
+_PAUSE_S: Final = 1.0  # after a failed start
 _LOST: Final = "the process that answers GraphQL has ended; another one is started for the next request"
 
 _decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
@@ -54,11 +56,11 @@ OperationHandler = Callable[[OperationBatch], Awaitable[list[OperationReply]]]
 
 
 class GraphqlResolverService(BackgroundService):
-    """Owner of the process, and of the jobs that it has."""
+    """Manages the resolver process and its jobs."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """Nothing is started yet."""
+        """Create the service without starting the process."""
         return cls(node.cluster_id, node.coordinator)
 
     def __init__(self, cluster_id: str, coordinator: Coordinator | None = None) -> None:
@@ -72,7 +74,7 @@ class GraphqlResolverService(BackgroundService):
 
     @contextlib.contextmanager
     def admit(self, caller: str) -> Iterator[None]:
-        """For one request. Raises Overloaded."""
+        """Count one request towards the concurrency limits. Raises `Overloaded`."""
         wait = "are under way at this node; ask again in a moment"
         if self._callers[caller] >= jobs_of_caller_max:
             raise Overloaded(f"{jobs_of_caller_max} queries of yours {wait}", limit="jobs_of_caller_max")
@@ -89,7 +91,11 @@ class GraphqlResolverService(BackgroundService):
     async def run_job(
         self, job: GraphqlJob, handle_operations: OperationHandler, openapi: Callable[[], bytes]
     ) -> JobDone | SubscriptionSpec:
-        """`openapi` may block. Raises Unavailable when the process is lost, and what `way_back` raises."""
+        """Run a job in the resolver process, starting the process if necessary.
+
+        `openapi` may block. Raises `Unavailable` if the process is lost, and propagates errors from
+        `handle_operations`.
+        """
         resolver = self._process
         if resolver is None or resolver.has_ended:
             self.counts["starts_total"] += 1
@@ -106,7 +112,7 @@ class GraphqlResolverService(BackgroundService):
         return outcome
 
     async def run(self) -> None:
-        """Ends a process that nobody needs."""
+        """Stop the process whenever it has been idle for `IDLE_S`."""
         loop = asyncio.get_running_loop()
         while True:
             resolver = self._process
@@ -120,13 +126,13 @@ class GraphqlResolverService(BackgroundService):
                 await asyncio.sleep(left_s)
 
     async def close(self) -> None:
-        """Ends it."""
+        """Stop the process, and wait for it to exit."""
         for resolver in self._processes.values():
             resolver.end()
         await asyncio.gather(*self._processes)
 
     def figures(self) -> dict[str, Any]:
-        """For the metrics."""
+        """Return the values for the metrics."""
         names = ("jobs_total", "starts_total", "subscriptions", "missed_total")
         figures = {name: self.counts[name] for name in names}
         if self._coordinator is not None:
@@ -135,14 +141,14 @@ class GraphqlResolverService(BackgroundService):
 
 
 class _ResolverProcess:
-    """One process, from its start to its end."""
+    """One resolver process and the connection to it."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self.used_at = self._loop.time()
         self.has_ended = False
         self._failure_reason = _LOST
-        self._is_up = asyncio.Event()  # or has ended
+        self._is_up = asyncio.Event()  # also set when it has ended
         self._writer: asyncio.StreamWriter | None = None
         self._jobs: dict[int, asyncio.Future[FromProcess | None] | None] = {}
 
@@ -151,7 +157,7 @@ class _ResolverProcess:
         return bool(self._jobs)
 
     def end(self) -> None:
-        """`run` then kills the process, and logs nothing."""
+        """Close the connection, which makes `run` kill the process without logging a warning."""
         self.has_ended = True
         if self._writer is not None:
             self._writer.transport.abort()
@@ -175,7 +181,10 @@ class _ResolverProcess:
         return message
 
     async def _exchange(self, message: GraphqlJob | OperationReplies) -> FromProcess:
-        """What is written waits in memory at most as long as its job, of which there are so many."""
+        """Send a message, and wait for the job's next one.
+
+        The write buffer is bounded, because a message is buffered no longer than its job lasts, and jobs are limited.
+        """
         if self._writer is None or self.has_ended or self._writer.is_closing():
             raise Unavailable(self._failure_reason)
         response = self._jobs[message.job] = self._loop.create_future()
@@ -194,7 +203,7 @@ class _ResolverProcess:
             self._writer.write(encode_frame(message))
 
     async def run(self, openapi: Callable[[], bytes]) -> None:
-        """Until the process has ended, or is not wanted any more."""
+        """Start the process, and read its messages until it exits or `end` is called."""
         node_socket, child_socket = socket.socketpair()
         process = None
         try:
@@ -204,7 +213,8 @@ class _ResolverProcess:
                     *(str(os.getpid()), str(child_socket.fileno())),
                     stdin=asyncio.subprocess.DEVNULL,
                     pass_fds=[child_socket.fileno()],
-                    env=helper_process_environment() | {"MALLOC_ARENA_MAX": "1"},  # each would reserve 64 MiB
+                    # each arena reserves 64 MiB
+                    env=helper_process_environment() | {"MALLOC_ARENA_MAX": "1"},
                     start_new_session=True,
                 )
             reader, self._writer = await asyncio.open_unix_connection(sock=node_socket, limit=1 << 20)
@@ -246,7 +256,7 @@ class _ResolverProcess:
 
 
 async def _read_message(reader: asyncio.StreamReader) -> FromProcess:
-    """Raises EOFError, also for one that is too long."""
+    """Read one message. Raises `EOFError` at the end of the stream, or if the message is too large."""
     size = int.from_bytes(await reader.readexactly(HEAD_BYTES), "big")
     if size > _MESSAGE_BYTES_MAX:
         raise EOFError

@@ -1,5 +1,8 @@
-"""What one node knows of where things change, while it has subscribers: it asks the leader five times a second. By that
-most subscriptions are known to have no news without a question of their own."""
+"""Tracks which tenants and workflows have changed, while a node has subscribers.
+
+The node polls the leader five times a second. This shows that most subscriptions have no changes, without a query for
+each.
+"""
 
 from __future__ import annotations
 
@@ -9,15 +12,15 @@ from node.features.graphql.queries import ChangeSummary, RunningFingerprint
 
 POLL_INTERVAL_S: Final = 0.2
 POLLS_PER_BEAT: Final = 5
-"""What the log does not have is looked at once in so many."""
-_AREAS_MAX: Final = 10_000  # then they are forgotten, and each subscription asks once
+"""The number of polls in a *beat*. State that is not in the log is read once per beat."""
+_AREAS_MAX: Final = 10_000  # Beyond this, the tracker resets, and each subscription queries the leader once.
 
 RunningSet = frozenset[RunningFingerprint]
 NOTHING_RUNS: Final[RunningSet] = frozenset()
 
 
 class ChangeTracker:
-    """Owner of that knowledge. No I/O: it is given what the leader has answered."""
+    """Accumulates the leader's responses to `PollChanges`. It does no I/O."""
 
     def __init__(self) -> None:
         self.log_index: int | None = None
@@ -25,21 +28,21 @@ class ChangeTracker:
         self._polls = 0
         self._known_after = 0
         self._changed: dict[tuple[str, str, str | None], int] = {}
-        """(kind, tenant, workflow or any) -> an index from which on it has not changed."""
+        """Maps (kind, tenant, workflow or None for any) to a log index after which it has not changed."""
         self._moved: dict[RunningSet, RunningSet] = {}
 
     @property
     def beat(self) -> int:
-        """Counts seconds, about."""
+        """A counter that advances about once a second."""
         return self._polls // POLLS_PER_BEAT
 
     @property
     def next_poll_starts_beat(self) -> bool:
-        """Does the next look?"""
+        """Whether the next poll is the first of a beat."""
         return self.log_index is None or (self._polls + 1) % POLLS_PER_BEAT == 0
 
     def update(self, summary: ChangeSummary) -> None:
-        """The answer to `LookAround(place)`."""
+        """Apply the response to `PollChanges(log_index)`."""
         self._polls += 1
         self.log_index = summary.log_index
         if summary.areas is None or len(self._changed) > _AREAS_MAX:
@@ -52,7 +55,7 @@ class ChangeTracker:
                 self.running = running
 
     def may_have_changed(self, after: int, kinds: tuple[str, ...], tenant: str, workflow: str | None) -> bool:
-        """Between this entry and `place`."""
+        """Return whether anything that matches may have changed between the entry `after` and `log_index`."""
         if self.log_index is None or after >= self.log_index or not kinds:
             return False
         return after < self._known_after or any(
@@ -62,7 +65,7 @@ class ChangeTracker:
     def running_changes(
         self, seen: RunningSet, tenant: str, workflow: str | None
     ) -> list[RunningFingerprint]:
-        """What has begun or ceased to run since `running` was that."""
+        """Return the entries that were added to or removed from `running` since it was `seen`."""
         if seen is self.running:
             return []
         if seen not in self._moved:

@@ -1,12 +1,12 @@
-"""Who follows `changes` at this node.
+"""Serves the `changes` subscriptions of this node.
 
-Subscribers whose documents ask for the same are a *group*. A group has one *round* at a time: for those of its members
-that wait for a message, and stand at the same place with the same rights, one message is made. All messages of a round
-end at the same entry, so those who began at different cursors share the next one. Who is still busy with a message is
-left out of a round, and has more in a later one: nothing is queued.
+Subscribers with equivalent documents form a *group*, which runs one *round* at a time. A round builds one message for
+all waiting members that have the same position and permissions. All messages of a round end at the same log entry, so
+members that started at different cursors share the next message. A member that is still busy with a message skips the
+round and gets a larger message later, so nothing is queued.
 
-A member moves on only with a message that was made whole. So whatever fails, the process or the leader, the next round
-makes it again; and where that does not help, the message says `missed`.
+A member advances only when its message was built completely. If the resolver or the leader fails, the next round builds
+the message again. If retries do not help, the message reports `missed`.
 """
 
 from __future__ import annotations
@@ -45,21 +45,19 @@ from node.features.graphql.responses import SubscriptionMessage, encode_response
 log = logging.getLogger(__name__)
 
 rounds_max: Final = 16
-"""Messages that are made at once at a node; others wait."""
+"""The maximum number of messages that a node builds concurrently. Others wait."""
 TICK_S: Final = 1.0
-"""So often a subscription without a message gives None: its transport looks after the login then."""
+"""The interval at which an idle subscription yields None, so that its transport can check the login again."""
 CURSOR_REFRESH_BEATS: Final = 10
-"""A cursor that has moved is told after so long, also without news: an old one may be out of reach when it is
-needed."""
+"""The number of beats after which a newer cursor is sent even without changes. An old cursor may expire."""
 TRIES_MAX: Final = 4
-"""For one message, a second further apart each time."""
+"""The number of attempts to build one message. The delay grows by a second each time."""
 LEADER_UNREACHABLE_S_MAX: Final = 5.0
-"""Without the leader; then subscribers are sent away, to a node that may have one."""
-_OVERSIZE_STATUSES: Final = frozenset({413, 504})  # with less in it a message may be whole
+"""The time without leader contact after which subscribers are disconnected, so that they try another node."""
+_OVERSIZE_STATUSES: Final = frozenset({413, 504})  # a smaller message may succeed
 _TRANSIENT_STATUSES: Final = frozenset({429, 500, 503, 507})
-_CALLER_SPECIFIC_STATUSES: Final = frozenset(
-    {401, 403}
-)  # these errors name the caller, and are in the audit log for them
+# These errors name the caller, and are audited for that caller.
+_CALLER_SPECIFIC_STATUSES: Final = frozenset({401, 403})
 _KINDS: Final = {
     "executions": EXECUTIONS,
     "deadLetters": DEAD_LETTERS,
@@ -68,14 +66,17 @@ _KINDS: Final = {
     "workflowsGone": WORKFLOWS,
 }
 _POLLED_FIELDS: Final = frozenset({"queues", "members"})
-_GROUPS_SLICE: Final = 100  # looked at in one turn of the loop
-_MEMBERS_SLICE: Final = 4  # woken in one turn: each writes to its socket, and their ways overlap
+_GROUPS_SLICE: Final = 100  # checked per turn of the event loop
+# Members woken per turn of the event loop. Each writes to its socket, and their work overlaps.
+_MEMBERS_SLICE: Final = 4
 
 
 class _Position(NamedTuple):
-    """All that the next message of a member depends on. `entry` None: its cursor is none of this log. `running` None:
-    what runs at its first round is no news. `beat`: of the last look at what the log does not have; -1: it has had no
-    message yet."""
+    """The state that determines a member's next message.
+
+    `entry` is None if the member's cursor is not from this log. `running` is None if the executions running at its
+    first round should not be reported. `beat` is when the polled fields were last read, or -1 before the first message.
+    """
 
     entry: int | None
     running: RunningSet | None
@@ -90,10 +91,10 @@ class _Member:
     position: _Position
     waiter: asyncio.Future[SubscriptionMessage | ThaiyyalError] | None = None
     last_sent: tuple[int | None, int] = (None, 0)
-    """Index and beat of its last message."""
+    """The log index and the beat of the member's last message."""
     failures: int = 0
     batch_size: AdaptiveBatchSize = field(default_factory=AdaptiveBatchSize)
-    not_before: int = 0  # beat
+    not_before: int = 0  # a beat number
 
     def deliver(self, found: SubscriptionMessage | ThaiyyalError) -> None:
         if self.waiter is not None:
@@ -117,7 +118,7 @@ class _Group:
 
 @dataclass(slots=True)
 class _PendingMessage:
-    """One message that may have to be sent, and where its members stand afterwards if it has everything."""
+    """A message that may need to be sent. `after` is its members' new position, if all changes fit in it."""
 
     members: list[_Member]
     before: _Position
@@ -125,11 +126,11 @@ class _PendingMessage:
     reads_log: bool
     moved: list[RunningFingerprint]
     polled_fields: list[str]
-    must_send: bool  # also without news
+    must_send: bool  # even if nothing has changed
 
 
 class ChangeSubscriptions:
-    """Owner of the groups of one server."""
+    """Tracks the subscriber groups of one API server."""
 
     def __init__(self) -> None:
         self._groups: dict[tuple[str, bytes], _Group] = {}
@@ -145,8 +146,11 @@ class ChangeSubscriptions:
         *,
         is_resumed: bool,
     ) -> AsyncGenerator[SubscriptionMessage | None, None]:
-        """Messages behind this entry, for ever. `is_resumed`: the subscriber has a picture already, of which nobody
-        knows what ran in it. Raises ThaiyyalError where they are to go on elsewhere, or later."""
+        """Yield messages for the changes after the log entry `index`, indefinitely.
+
+        `is_resumed` means that the subscriber has earlier state, and it is unknown which executions were running in it.
+        Raises `ThaiyyalError` if the subscriber should resume later or on another node.
+        """
         key = call.caller.tenant, subscribed.key
         group = self._groups.get(key) or self._groups.setdefault(key, _Group(key[0], subscribed))
         member = _Member(call, job, _Position(index, NOTHING_RUNS if is_resumed else None))
@@ -170,7 +174,7 @@ class ChangeSubscriptions:
                 del self._groups[key]
 
     async def _run(self, server: ApiServer, tracker: ChangeTracker) -> None:
-        """While there are groups."""
+        """Poll the leader and run rounds, until no group is left or the server stops."""
         rounds: set[asyncio.Task[None]] = set()
         stopping = asyncio.create_task(server.stopping.wait(), name="graphql.stopping")
         polling = asyncio.create_task(self._poll_leader(server, tracker, rounds), name="graphql.look")
@@ -232,7 +236,7 @@ class ChangeSubscriptions:
 
 
 def _pending_messages(group: _Group, tracker: ChangeTracker) -> list[_PendingMessage]:
-    """Members for whom there is certainly nothing move on at once."""
+    """Return the messages that the group may need. Members that certainly have no changes advance immediately."""
     assert tracker.log_index is not None, "the leader has answered"
     cohorts: dict[_Position, list[_Member]] = {}
     for member in group.members:
@@ -274,8 +278,11 @@ def _pending_messages(group: _Group, tracker: ChangeTracker) -> list[_PendingMes
 
 
 def _authorization_key(call: Call) -> Hashable:
-    """Equal for those who get the same answers. Where rules may speak of somebody, or marked values are opened for them
-    and recorded as seen, that is nobody else."""
+    """Return a key that is equal for callers who get identical responses.
+
+    The key is specific to the caller if policies may apply to them, or if classified values are decrypted for them and
+    that access is recorded.
+    """
     caller, policies = call.caller, call.node.policies
     has_policies = policies is not None and policies.are_given(caller) is not False
     if has_policies or (not caller.wants_masks and permits(caller, Permission.DATA_READ)):
@@ -284,7 +291,7 @@ def _authorization_key(call: Call) -> Hashable:
 
 
 async def _send_message(group: _Group, pending: _PendingMessage, beat: int) -> None:
-    """Make the message for the first of the members, and give it to all that it is good for; `due` keeps the others."""
+    """Build the first member's message, and deliver it to all who can share it. The others stay in `pending`."""
     first = pending.members[0]
     members, pending.members = pending.members, []
     failures = max(each.failures for each in members)
@@ -302,13 +309,13 @@ async def _send_message(group: _Group, pending: _PendingMessage, beat: int) -> N
     except ThaiyyalError as error:
         _schedule_retry(members, beat, error)
         return
-    except Exception:  # the edge of a task
+    except Exception:  # last-resort handler for the task
         log.exception("a message failed by a fault of ours", extra={"event": "graphql.fault"})
         _schedule_retry(members, beat, Unavailable("the node met an unexpected error and logged it"))
         return
     if done is not None and failures + 1 < TRIES_MAX:
         is_too_much = done.results[0].data == b"null" or bool(bridge.statuses & _OVERSIZE_STATUSES)
-        # A field that fails is tried once more, as for a change of leader; then the message has its error.
+        # Retry a failed field once, in case the leader changed. After that, the message includes the error.
         if is_too_much or done.is_partial or (bridge.statuses & _TRANSIENT_STATUSES and not failures):
             for member in members:
                 member.batch_size = batch_size.reduced(failures) if is_too_much else batch_size
@@ -349,8 +356,10 @@ async def _build_message(
     *,
     is_last: bool,
 ) -> tuple[JobDone | None, _Position]:
-    """The message, if there may be one, and where it ends. At the last try one that cannot be made says `missed`.
-    Raises ThaiyyalError."""
+    """Return the message, or None if there is nothing to send, and the position where it ends.
+
+    On the last attempt, a message that cannot be built reports `missed`. Raises `ThaiyyalError`.
+    """
     call, before, after = member.call, pending.before, pending.after
     assert after.entry is not None
     limit = batch_size.of(group.subscribed.things_max)

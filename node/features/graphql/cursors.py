@@ -1,5 +1,8 @@
-"""A place in the log as clients have it: a text that says nothing to them. It names its cluster, since a restored one
-counts anew, and has room for the places of several logs."""
+"""Encodes log positions as opaque cursors for clients.
+
+A cursor identifies its cluster, because a restored cluster restarts its log indexes. The format allows for positions in
+several logs.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ _decode: Final = msgspec.msgpack.Decoder(tuple[bytes, list[Annotated[int, Meta(g
 
 
 def cursor_of(cluster_id: str, index: int) -> str:
-    """Behind this entry."""
+    """Return the cursor that resumes after the log entry `index`."""
     return (
         base64.urlsafe_b64encode(msgspec.msgpack.encode((_cluster_fingerprint(cluster_id), [index])))
         .decode()
@@ -26,7 +29,10 @@ def cursor_of(cluster_id: str, index: int) -> str:
 
 
 def index_of(cluster_id: str, cursor: str) -> int | None:
-    """None: it is of another cluster, or of other logs. Raises ApiError for what is no cursor."""
+    """Return a cursor's log index, or None if it is from another cluster or set of logs.
+
+    Raises `ApiError` if the cursor is malformed.
+    """
     try:
         fingerprint, indexes = _decode(base64.urlsafe_b64decode(cursor[:_CHARS_MAX] + "=="))
     except (ValueError, msgspec.MsgspecError):

@@ -1,4 +1,4 @@
-"""From what a client sends, by whichever transport, to its answer or to the messages of its subscription."""
+"""Turns a GraphQL request from any transport into a response or a stream of subscription messages."""
 
 from __future__ import annotations
 
@@ -39,16 +39,22 @@ from node.features.graphql.responses import GraphqlRejection, SubscriptionMessag
 from node.features.graphql.state import id_of, unknown_document_message
 
 REAUTHENTICATE_S: Final = 2.0
-"""So often a subscriber is looked at again. With a tick, and what a worker remembers, a revoked token has 8 s."""
+"""The interval at which a subscriber's access is checked again.
+
+Together with one tick and a worker's cache, this lets a revoked token work for at most 8 seconds.
+"""
 
 SubscriptionStream = AsyncGenerator[SubscriptionMessage | None, None]
-"""None: a second has passed. Raises ThaiyyalError where the subscriber is to ask again: Unauthenticated, if they may
-not go on as they are."""
+"""The messages of a subscription, with None after each second without one.
+
+Raises `ThaiyyalError` if the client must subscribe again, and specifically `Unauthenticated` if it has lost access.
+"""
 
 
 class GraphqlBody(Struct, frozen=True, rename="camel"):
-    """`POST /v1/graphql`: a document as `query`, or the id of a trusted one. Other fields are passed over, as the
-    specification has it."""
+    """`POST /v1/graphql`: send a document in `query`, or the id of a trusted document. Unknown fields are ignored, as
+    the specification requires.
+    """
 
     query: str | None = None
     document_id: Annotated[str, Meta(max_length=200)] | None = None
@@ -66,7 +72,7 @@ class _Persisted(Struct, rename="camel"):
 
 
 class _Extensions(Struct, rename="camel"):
-    """Where clients put an id that have no place for it beside the query; and where Apollo's do."""
+    """The request extensions that can hold a document id, for Apollo and for clients without a top-level field."""
 
     document_id: str | None = None
     persisted_query: _Persisted | None = None
@@ -81,8 +87,11 @@ async def dispatch_request(
     can_stream: bool = True,
     way: GraphqlApiBridge | None = None,
 ) -> GraphqlResult | SubscriptionStream:
-    """`headers`: those by which the caller was let in. `way`: for who has to know whether a mutation has begun. Raises
-    ThaiyyalError for what is wrong before GraphQL begins, and when the process is lost."""
+    """Run a GraphQL request, and return its result or its subscription stream.
+
+    `headers` are those that authenticated the caller. Pass `way` to find out later whether a mutation has started.
+    Raises `ThaiyyalError` for problems outside of GraphQL itself, and if the resolver process is lost.
+    """
     variables = _object(body.variables, "variables")
     try:
         job = GraphqlJob(
@@ -109,7 +118,7 @@ async def dispatch_request(
 
 
 def _object(raw: Raw, name: str) -> bytes:
-    """Empty for null. Raises ApiError."""
+    """Return a raw JSON object, or empty bytes for null. Raises `ApiError` for any other value."""
     text = bytes(raw).strip()
     if text[:1] not in (b"", b"{", b"n"):
         advice = "Send the object itself, not a text with its JSON."
@@ -118,7 +127,7 @@ def _object(raw: Raw, name: str) -> bytes:
 
 
 async def _document_text(call: Call, body: GraphqlBody) -> str:
-    """Raises ApiError, Forbidden, Refusal."""
+    """Return the inline or trusted document to run. Raises `ApiError`, `Forbidden` or `GraphqlRejection`."""
     try:
         more = msgspec.json.decode(_object(body.extensions, "extensions") or b"{}", type=_Extensions)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -141,13 +150,13 @@ async def _document_text(call: Call, body: GraphqlBody) -> str:
     if id is None:
         raise DocumentsOnly(f"{call.caller.subject} may run trusted documents only, and this text is none")
     problem = problem_object(ApiError("document_unknown", unknown_document_message(id)))
-    if more.persisted_query is not None:  # by these words Apollo's client knows to send the text
+    if more.persisted_query is not None:  # this message makes Apollo's client send the full text
         problem["detail"] = "PersistedQueryNotFound"
     raise GraphqlRejection(problem, call.caller.request_id)
 
 
 async def _trusted_document(call: Call, id: str) -> str | None:
-    """This node's own replica may be behind."""
+    """Return a trusted document's text, or None. A miss is checked with the leader, as the local replica may lag."""
     for stale in (True, False) if call.node.level() >= GRAPHQL_LEVEL else ():
         with contextlib.suppress(NotFound):
             return (await call.call_leader(GetDocument(call.caller.tenant, id), stale=stale)).text
@@ -157,7 +166,7 @@ async def _trusted_document(call: Call, id: str) -> str | None:
 async def _subscribe(
     call: Call, job: GraphqlJob, subscribed: SubscriptionSpec, headers: Mapping[str, str]
 ) -> GraphqlResult | SubscriptionStream:
-    """Raises Refusal, Overloaded, Unavailable."""
+    """Start a subscription. Raises `GraphqlRejection`, `Overloaded` or `Unavailable`."""
     check_stream_capacity(call)
     after = headers.get("Last-Event-ID") or subscribed.arguments.get("after")
     try:
@@ -185,7 +194,10 @@ async def _subscribe(
 
 
 async def _call_route(inner: Call) -> AnyReply:
-    """The route's own answer. Raises Refusal; and Overloaded or Unavailable for what is worth another try."""
+    """Call the underlying route, and return its reply.
+
+    Raises `Overloaded` or `Unavailable` for retryable errors, and `GraphqlRejection` for the others.
+    """
     reply = await inner.server.dispatch_inner(inner)
     if reply.status < 400:
         return reply
@@ -198,7 +210,7 @@ async def _call_route(inner: Call) -> AnyReply:
 
 
 async def _count_stream(call: Call, messages: SubscriptionStream) -> SubscriptionStream:
-    """Towards `streams_max`, as the streams of routes count themselves."""
+    """Count the subscription towards `streams_max`, as streaming routes do for themselves."""
     call.server.counters.streams += 1
     try:
         async with contextlib.aclosing(messages):
@@ -211,7 +223,7 @@ async def _count_stream(call: Call, messages: SubscriptionStream) -> Subscriptio
 async def _while_authorized(
     call: Call, inner: Call, job: GraphqlJob, headers: Mapping[str, str], messages: SubscriptionStream
 ) -> SubscriptionStream:
-    """While the node runs, and the caller would be let in to the route again."""
+    """Yield the messages for as long as the node runs and the caller still has access to the route."""
     loop, counts = asyncio.get_running_loop(), call.node.service(GraphqlResolverService).counts
     checked_at = loop.time()
     counts["subscriptions"] += 1
@@ -230,7 +242,7 @@ async def _while_authorized(
 
 
 async def _is_still_authorized(call: Call, inner: Call, job: GraphqlJob, headers: Mapping[str, str]) -> bool:
-    with masked_reads(), contextlib.suppress(ThaiyyalError):  # while nobody can tell, it is so
+    with masked_reads(), contextlib.suppress(ThaiyyalError):  # if the check is unavailable, access continues
         if call.caller.documents_only and await _trusted_document(call, id_of(job.text)) is None:
             return False
         return await call.server.guard.is_still_authorized(

@@ -1,5 +1,7 @@
-"""/v1/access/documents: documents of GraphQL that a tenant trusts. Clients name them by their ids, and some tokens may
-run nothing else."""
+"""The routes of `/v1/access/documents`, which manage a tenant's trusted GraphQL documents.
+
+Clients refer to these documents by id, and some tokens may run no others.
+"""
 
 from __future__ import annotations
 
@@ -41,8 +43,9 @@ from node.features.graphql.state import PREFIX, TrustedDocument, id_of
 
 
 class DocumentBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/access/documents`: `text` has operations, and the fragments that they use. `name` is for people. With
-    `dry_run` it is checked, and not kept."""
+    """`POST /v1/access/documents`: `text` contains the operations and their fragments. `name` is a display name. With
+    `dry_run`, the document is validated but not stored.
+    """
 
     text: str
     name: Annotated[str, Meta(max_length=200)] = ""
@@ -50,7 +53,7 @@ class DocumentBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def normalize_document_id(id: str) -> str:
-    """The hash alone will do."""
+    """Return the id in lowercase with its `sha256:` prefix, which clients may omit."""
     return PREFIX + id[:100].lower().removeprefix(PREFIX)
 
 
@@ -68,7 +71,7 @@ def _check_level(call: Call) -> None:
     problems=CREATE_PROBLEMS,
 )
 async def put_document(call: Call) -> AnyReply:
-    """Trust a document of GraphQL; its id is the SHA-256 of its very text."""
+    """Add a trusted GraphQL document; its id is the SHA-256 hash of its exact text."""
     fields = await call.read(DocumentBody)
     _check_level(call)
     with call.node.service(GraphqlResolverService).admit(call.caller.subject):
@@ -104,7 +107,7 @@ def _problem(error: Json) -> Problem:
     is_dry_run=True,
 )
 async def list_documents(call: Call) -> AnyReply:
-    """The trusted documents of the tenant, by their ids."""
+    """List the tenant's trusted documents, ordered by id."""
     query = call.query()
     limit = query.integer("limit", 100)
     _check_level(call)
@@ -125,7 +128,7 @@ async def list_documents(call: Call) -> AnyReply:
     is_dry_run=True,
 )
 async def get_document(call: Call) -> AnyReply:
-    """One trusted document, with its text."""
+    """Get a trusted document, including its text."""
     call.query()
     _check_level(call)
     id = normalize_document_id(call.parameters["id"])
@@ -142,7 +145,7 @@ async def get_document(call: Call) -> AnyReply:
     problems=(404, 409, 429, 503, 507),
 )
 async def delete_document(call: Call) -> AnyReply:
-    """Trust a document no more; its subscriptions end for tokens that may run nothing else."""
+    """Delete a trusted document; its subscriptions end for tokens that are limited to trusted documents."""
     _check_level(call)
     await call.call_leader(
         DeleteDocumentMutation(call.caller.tenant, normalize_document_id(call.parameters["id"]))

@@ -1,7 +1,7 @@
-"""Who follows the events or the lines of one execution: the route's own stream is read here, and what it brings is
-resolved.
+"""Serves the `events` and `logs` subscriptions, by reading the HTTP route's stream and resolving each item.
 
-An event or a line leads to nothing else, so what a document makes of it is the same for everybody who is given it.
+Events and log lines have no relations to other objects, so a document gives the same result for everyone who receives
+the item.
 """
 
 from __future__ import annotations
@@ -33,15 +33,15 @@ from node.features.graphql.resolver.messages import (
 )
 from node.features.graphql.responses import SubscriptionMessage, encode_response
 
-_BATCH_SIZE: Final = 200  # events or lines of one job
-_CACHED_BATCHES_MAX: Final = 256  # pieces that were resolved last
-_CACHED_BATCH_BYTES_MAX: Final = 16 * 1024  # of one of these
+_BATCH_SIZE: Final = 200  # events or log lines per job
+_CACHED_BATCHES_MAX: Final = 256  # the most recently resolved
+_CACHED_BATCH_BYTES_MAX: Final = 16 * 1024  # larger batches are not cached
 _CURSOR_CHARS_MAX: Final = 16 * 1024
 _EVENT: Final = re.compile(rb"^event: (.*)\ndata: (.*)$", re.MULTILINE)
 
 
 class _Item(Struct):
-    """What tells an event, or a line."""
+    """The fields that identify an event or a log line."""
 
     seq: int = 0
     id: str = ""
@@ -51,10 +51,10 @@ _item_of: Final = msgspec.json.Decoder(_Item).decode
 
 
 class ExecutionStreamPosition:
-    """How far a subscriber is. Each node numbers the lines of its steps, and these come in their order."""
+    """Tracks a subscriber's progress. Each node numbers its steps' log lines, which arrive in that order."""
 
     def __init__(self, subscribed: SubscriptionSpec, after: str | None) -> None:
-        """Raises ApiError."""
+        """Raises `ApiError` if `after` is invalid."""
         self._is_log_stream = subscribed.stream == "logs"
         self._numbers: dict[str, int] = {}
         if not self._is_log_stream:
@@ -71,7 +71,7 @@ class ExecutionStreamPosition:
         )
 
     def advance(self, item: bytes) -> str | None:
-        """The cursor behind it; None: the subscriber has it."""
+        """Return the cursor after `item`, or None if the subscriber has already received it."""
         found = _item_of(item)
         if not self._is_log_stream:
             return str(found.seq)
@@ -94,7 +94,7 @@ def _numbers_of(cursor: str) -> dict[str, int]:
 
 
 class _ResultCache(OrderedDict[tuple[bytes, ...], asyncio.Future[list[GraphqlResult] | None]]):
-    """Of one server, by the key of a subscription and the items. None: whoever began with it has not come to an end."""
+    """One server's recent results, keyed by subscription key and items. None means that resolving did not succeed."""
 
 
 async def follow(
@@ -104,8 +104,11 @@ async def follow(
     parts: AsyncIterator[bytes] | None,
     position: ExecutionStreamPosition,
 ) -> AsyncGenerator[SubscriptionMessage | None, None]:
-    """Until the execution has ended; None each second without a message. `parts`, which are closed here, are None
-    where nothing will come any more. Raises Unavailable where the subscriber is to go on elsewhere."""
+    """Yield messages until the execution ends, and None after each second without one.
+
+    `parts` is the route's stream, which this function closes, or None if nothing more will arrive. Raises `Unavailable`
+    if the subscriber should resume on another node.
+    """
     if parts is None:
         return
     next_part: asyncio.Future[bytes | None] | None = None
@@ -134,7 +137,7 @@ async def follow(
 
 
 def _items(events: list[tuple[bytes, bytes]]) -> list[bytes]:
-    """Raises Unavailable."""
+    """Return the data of the server-sent events. Raises `Unavailable` if one reports a problem."""
     for kind, data in events:
         if kind == b"problem":
             raise Unavailable(msgspec.json.decode(data)["detail"])
@@ -142,7 +145,7 @@ def _items(events: list[tuple[bytes, bytes]]) -> list[bytes]:
 
 
 async def _results(call: Call, job: GraphqlJob, key: bytes, items: list[bytes]) -> list[GraphqlResult]:
-    """Raises Unavailable."""
+    """Resolve the items, sharing the results among equivalent subscriptions. Raises `Unavailable`."""
     if sum(map(len, items)) > _CACHED_BATCH_BYTES_MAX:
         return await _resolve(call, job, items)
     cache, name = call.server.singleton(_ResultCache), (key, *items)
@@ -152,7 +155,7 @@ async def _results(call: Call, job: GraphqlJob, key: bytes, items: list[bytes]) 
     own = cache[name] = loop.create_future()
     if len(cache) > _CACHED_BATCHES_MAX:
         cache.popitem(last=False)
-    loop.call_later(TICK_S, cache.pop, name, None)  # what was opened for a reader stays in no memory
+    loop.call_later(TICK_S, cache.pop, name, None)  # decrypted values must not stay in memory
     results = None
     try:
         results = await _resolve(call, job, items)
@@ -162,7 +165,7 @@ async def _results(call: Call, job: GraphqlJob, key: bytes, items: list[bytes]) 
 
 
 async def _resolve(call: Call, job: GraphqlJob, items: list[bytes]) -> list[GraphqlResult]:
-    """A process that is lost is none of the subscriber's business. Raises Unavailable."""
+    """Resolve the items, retrying if the resolver process is lost. Raises `Unavailable` if all attempts fail."""
     for _ in range(TRIES_MAX):
         with contextlib.suppress(Unavailable):
             done = await GraphqlApiBridge(call).resolve(replace(job, items=items))

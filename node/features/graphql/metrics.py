@@ -1,4 +1,4 @@
-"""Of GraphQL; `background.py` has the counts."""
+"""The GraphQL metrics, whose values come from `background.py`."""
 
 from __future__ import annotations
 

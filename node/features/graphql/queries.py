@@ -1,4 +1,4 @@
-"""What the leader is asked: trusted documents, and what has changed. All from feature level 12 on."""
+"""Requests to the leader for trusted documents and recent changes. All require feature level 12."""
 
 from __future__ import annotations
 
@@ -27,17 +27,18 @@ DEAD_LETTERS: Final = "deadLetters"
 WORKFLOWS: Final = "workflows"
 
 _METHOD: Final = "engine.graphql"
-_CHUNK_BYTES: Final = 64 * 1024  # of the feed, in one turn of the loop: about a millisecond
-_CHUNKS_MAX: Final = 32  # of one question
+# The amount of the change feed that is read per turn of the event loop: about a millisecond of work.
+_CHUNK_BYTES: Final = 64 * 1024
+_CHUNKS_MAX: Final = 32  # per query
 
 ChangeScope = tuple[str, str, str]
-"""(kind, tenant, workflow)"""
+"""The (kind, tenant, workflow) in which something changed."""
 RunningFingerprint = tuple[str, str, str, int]
-"""(execution, tenant, workflow, a number that stands for its attempts that are with workers)"""
+"""A running execution: (id, tenant, workflow, hash of the attempts that are on workers)."""
 
 
 class TrustedDocumentSummary(Struct, frozen=True, array_like=True):
-    """A document in a list: without its text."""
+    """A trusted document in a list, without its text."""
 
     id: str
     size: int
@@ -45,7 +46,7 @@ class TrustedDocumentSummary(Struct, frozen=True, array_like=True):
 
 
 class GetDocument(Query[TrustedDocument], frozen=True, tag=1):
-    """Raises NotFound."""
+    """Returns a trusted document. Raises `NotFound`."""
 
     method = _METHOD
     asked_by = "any node"
@@ -61,7 +62,7 @@ class GetDocument(Query[TrustedDocument], frozen=True, tag=1):
 
 
 class ListDocuments(Query[list[TrustedDocumentSummary]], frozen=True, tag=2):
-    """By id."""
+    """Lists a tenant's trusted documents, ordered by id."""
 
     method = _METHOD
     asked_by = "any node"
@@ -82,7 +83,7 @@ class ListDocuments(Query[list[TrustedDocumentSummary]], frozen=True, tag=2):
 
 
 class PutDocumentMutation(Mutation[tuple[TrustedDocument, bool]], frozen=True, tag=355):
-    """With whether it is new. Raises Overloaded."""
+    """Stores a trusted document, and returns it with whether it is new. Raises `Overloaded`."""
 
     asked_by = "any node"
     tenant: str
@@ -96,7 +97,7 @@ class PutDocumentMutation(Mutation[tuple[TrustedDocument, bool]], frozen=True, t
 
 
 class DeleteDocumentMutation(Mutation[None], frozen=True, tag=356):
-    """Raises NotFound."""
+    """Deletes a trusted document. Raises `NotFound`."""
 
     asked_by = "any node"
     tenant: str
@@ -111,8 +112,11 @@ class DeleteDocumentMutation(Mutation[None], frozen=True, tag=356):
 
 
 class ChangeSummary(Struct, frozen=True, array_like=True):
-    """`place`: the index of the log. `areas`: where something has changed since the index that was named; None: that is
-    not told. `running`: if it was asked for."""
+    """The response to `PollChanges`, as of `log_index`.
+
+    `areas` lists the scopes that changed since the requested index, or is None if they are unknown. `running` is set
+    only if it was requested.
+    """
 
     log_index: int = msgspec.field(name="place")
     areas: list[ChangeScope] | None = None
@@ -120,7 +124,7 @@ class ChangeSummary(Struct, frozen=True, array_like=True):
 
 
 class PollChanges(Query[ChangeSummary], frozen=True, tag=3):
-    """For a node itself, which tells by it whom of its subscribers it may concern."""
+    """Returns the scopes that changed, so that a node can determine which of its subscribers are affected."""
 
     method = _METHOD
     asked_by = "any node"
@@ -145,9 +149,8 @@ class PollChanges(Query[ChangeSummary], frozen=True, tag=3):
 def _running(leader: Coordinator) -> list[RunningFingerprint]:
     fingerprints: dict[str, int] = {}
     for key in leader.leader.scheduler.running_keys():
-        fingerprints[key[0]] = fingerprints.get(key[0], 0) ^ hash(
-            key[1:]
-        )  # of numbers: the same in every process
+        # hashes of integers are the same in every process
+        fingerprints[key[0]] = fingerprints.get(key[0], 0) ^ hash(key[1:])
     live = leader.state.executions
     return [
         (id, live[id].tenant, live[id].workflow_id, fingerprint)
@@ -157,7 +160,10 @@ def _running(leader: Coordinator) -> list[RunningFingerprint]:
 
 
 class ChangedIds(Struct, frozen=True, array_like=True):
-    """Ids of all that has changed up to an entry and is there for the caller. `is_missed`: no voter knows any more."""
+    """The ids of the objects that changed up to a log entry, and that the caller may see.
+
+    `is_missed` means that no voter still has these changes.
+    """
 
     up_to: int
     is_missed: bool = False
@@ -169,8 +175,11 @@ class ChangedIds(Struct, frozen=True, array_like=True):
 
 
 class ListChanges(Query[ChangedIds], frozen=True, tag=4):
-    """Of these kinds, behind the entry `after`: whole entries, until there are `limit` things or `up_to` is reached.
-    `also`: (id, workflow) of executions that have changed beside the log."""
+    """Lists the changed objects of the given kinds after the log entry `after`.
+
+    It reads whole entries until it has `limit` objects or reaches `up_to`. `also` holds the (id, workflow) of
+    executions whose changes are not in the log.
+    """
 
     method = _METHOD
     asked_by = "any node"
@@ -191,7 +200,7 @@ class ListChanges(Query[ChangedIds], frozen=True, tag=4):
                 piece = await leader.fetch_changes(log_index, self.up_to)
             if piece is None:
                 return ChangedIds(self.up_to, is_missed=True)
-            if piece.up_to == log_index:  # that voter is behind
+            if piece.up_to == log_index:  # that voter is lagging
                 break
             log_index = found.collect(piece)
             await asyncio.sleep(0)
@@ -199,7 +208,7 @@ class ListChanges(Query[ChangedIds], frozen=True, tag=4):
 
 
 class _ChangeCollector:
-    """What one question has found so far, each once."""
+    """Collects the distinct changed objects for one `ListChanges` query."""
 
     def __init__(self, leader: Coordinator, query: ListChanges) -> None:
         self._leader = leader
@@ -215,7 +224,7 @@ class _ChangeCollector:
         return len(self._executions) + len(self._dead_letters) + len(self._workflows)
 
     def collect(self, piece: FeedPiece) -> int:
-        """Up to which entry."""
+        """Collect the changes in a chunk of the feed, and return the index of the last entry covered."""
         kinds, last = self._query.kinds, 0
         for index, touched in piece.touched():
             if index > last and self.count >= self._query.limit:

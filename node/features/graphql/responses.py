@@ -1,4 +1,4 @@
-"""Answers of GraphQL as they are sent."""
+"""Encodes GraphQL responses."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ _PROBLEM_FIELDS: Final = ("code", "what_to_do", "limit", "retry_after_s", "probl
 
 
 class SubscriptionMessage(NamedTuple):
-    """Of a subscription. `cursor`: what goes on behind it, as `after`; "": nothing does."""
+    """One message of a subscription. Pass `cursor` as `after` to resume after it; "" means that there is none."""
 
     body: bytes
     cursor: str = ""
 
 
 class GraphqlRejection(Exception):
-    """Nothing runs, and the client is told so by an answer of GraphQL."""
+    """A request is rejected before it runs, and the client receives the error as a GraphQL response."""
 
     def __init__(self, problem: Mapping[str, Any], request_id: str) -> None:
-        """`problem`: as the HTTP API has it."""
+        """`problem` is a problem object of the HTTP API."""
         super().__init__()
         extensions = {name: problem[name] for name in _PROBLEM_FIELDS if name in problem} | {
             "request_id": request_id
@@ -35,12 +35,12 @@ class GraphqlRejection(Exception):
 
 
 def rejection_for(error: ThaiyyalError, request_id: str) -> GraphqlRejection:
-    """For an error of the node."""
+    """Wrap one of the node's errors as a GraphQL rejection."""
     return GraphqlRejection(problem_object(error), request_id)
 
 
 def encode_response(result: GraphqlResult, cursor: str = "") -> bytes:
-    """JSON, on one line."""
+    """Return the response as JSON on a single line."""
     parts = [b'"data":%b' % result.data] if result.data else []
     if result.errors:
         parts.append(b'"errors":%b' % result.errors)

@@ -1,6 +1,8 @@
-"""The transport graphql-transport-ws. A browser cannot set headers on a websocket, so the socket opens for anybody
-whose page may, and the login comes in `connection_init`. It is looked at again for each operation, as that of a request
-is."""
+"""The graphql-transport-ws transport.
+
+Browsers cannot set headers on a WebSocket, so the socket opens for any allowed origin, and the credentials arrive in
+`connection_init`. They are checked again for each operation, as for an HTTP request.
+"""
 
 from __future__ import annotations
 
@@ -36,22 +38,20 @@ log = logging.getLogger(__name__)
 
 PROTOCOL: Final = "graphql-transport-ws"
 socket_message_bytes_max: Final = 1024 * 1024
-"""Of what a client sends: a stranger may send one. Bigger variables go by POST."""
+"""The size limit of a client message, which may be unauthenticated. Larger variables must be sent by POST."""
 socket_operations_max: Final = 100
-"""Of one socket at once."""
+"""The maximum number of concurrent operations on one socket."""
 strangers_max: Final = 256
-"""Sockets that have not logged in yet."""
+"""The maximum number of sockets that have not authenticated yet."""
 INIT_S: Final = 5.0
 _CLOSE_S: Final = 2.0
 _AUTH_HEADERS: Final = {
     name.lower() for name in ("Authorization", "X-Thaiyyal-Tenant", REASON_HEADER, MASKS_HEADER)
 }
-_TRY_AGAIN_LATER: Final = 1013  # of RFC 6455; the others are those of the protocol
+_TRY_AGAIN_LATER: Final = 1013  # a standard WebSocket code; the 4xxx codes are the protocol's
 
 
 class _ClientMessage(Struct, frozen=True):
-    """A message of the client."""
-
     type: Literal["connection_init", "ping", "pong", "subscribe", "complete"]
     id: Annotated[str, Meta(min_length=1, max_length=200)] | None = None
     payload: Raw = field(default_factory=Raw)
@@ -69,7 +69,10 @@ class _UnauthenticatedSockets:
 
 
 def socket_for(call: Call, route: Route) -> AnyReply:
-    """`route`: by which its operations are let in. Raises ApiError, Overloaded."""
+    """Return the reply that opens the WebSocket. Raises `ApiError` or `Overloaded`.
+
+    The socket's operations are authorized against `route`.
+    """
     socket = web.WebSocketResponse(
         protocols=[PROTOCOL],
         compress=False,
@@ -91,7 +94,7 @@ def socket_for(call: Call, route: Route) -> AnyReply:
 
 
 class _SocketSession:
-    """Owner of one socket, and of the tasks of its operations."""
+    """Manages one socket and the tasks of its operations."""
 
     def __init__(self, call: Call, route: Route, socket: web.WebSocketResponse) -> None:
         self._request, self._server = call.request, call.server
@@ -100,7 +103,7 @@ class _SocketSession:
         self._headers: Mapping[str, str] | None = None
         self._operations: dict[str, asyncio.Task[None]] = {}
         self._bridges: dict[GraphqlApiBridge, str] = {}
-        """Of operations whose answers are not written yet, with their ids."""
+        """Maps the bridge of each operation whose response has not been written yet to the operation's id."""
         self._outbox: dict[asyncio.Future[None], bytes] = {}
         self._outbox_ready = asyncio.Event()
 
@@ -114,7 +117,7 @@ class _SocketSession:
                     await self._handle_message(await self._receive(), tasks)
         except* _CloseSocket as closings:
             first = closings.exceptions[0]
-        # Not inside `except*`, where early Python 3.11 makes a group of a cancellation, and so a fault.
+        # This is outside `except*`, where early Python 3.11 wraps a cancellation in a group, making it an error.
         assert isinstance(first, _CloseSocket)
         reason = first.reason.encode(errors="replace")[:120].decode(errors="ignore")
         with contextlib.suppress(TimeoutError, ConnectionError):
@@ -124,11 +127,11 @@ class _SocketSession:
                 await self._report_in_doubt_mutations(reason)
                 await self._socket.close(code=first.code, message=reason.encode(), drain=False)
                 return
-        if self._request.transport is not None:  # the reader stays behind, and would keep the socket open
+        if self._request.transport is not None:  # a slow reader would keep the socket open
             self._request.transport.abort()
 
     async def _report_in_doubt_mutations(self, reason: str) -> None:
-        """Clients send again what a closed socket has left open; a mutation that has begun is not left so."""
+        """Send an error for each started mutation, because clients resend unfinished operations after a close."""
         for bridge, id in self._bridges.items():
             if bridge.mutations:
                 error = OutcomeUnknown(
@@ -142,7 +145,7 @@ class _SocketSession:
         raise _CloseSocket(_TRY_AGAIN_LATER, "the node is stopping")
 
     async def _receive(self) -> _ClientMessage:
-        """Pings are answered on the way. Raises _Closing."""
+        """Return the next message, responding to any pings first. Raises `_CloseSocket`."""
         while True:
             message = await self._socket.receive()
             if message.type not in (WSMsgType.TEXT, WSMsgType.BINARY):
@@ -160,7 +163,7 @@ class _SocketSession:
             await asyncio.sleep(0)
 
     async def _log_in(self) -> None:
-        """Raises _Closing."""
+        """Wait for `connection_init`, and authenticate it. Raises `_CloseSocket`."""
         unauthenticated = self._server.singleton(_UnauthenticatedSockets)
         unauthenticated.count += 1
         try:
@@ -184,7 +187,10 @@ class _SocketSession:
         await self._send(b'{"type":"connection_ack"}')
 
     async def _authenticate(self) -> Call:
-        """As for a request of its own. Raises _Closing for who is not, Overloaded, Unavailable."""
+        """Authenticate as for a new HTTP request.
+
+        Raises `_CloseSocket` if access is denied, or else `Overloaded` or `Unavailable`.
+        """
         request, server, route = self._request, self._server, self._route
         request.request_id = server.new_request_id()
         set_caller(None)
@@ -223,7 +229,7 @@ class _SocketSession:
         await asyncio.sleep(0)
 
     async def _run_operation(self, id: str, body: GraphqlBody) -> None:
-        """Raises _Closing where the client is to connect again."""
+        """Run one operation, and send its results. Raises `_CloseSocket` if the client should reconnect."""
         assert self._headers is not None, "it has logged in"
         recorded_reads.set(set())
         call = bridge = None
@@ -231,7 +237,7 @@ class _SocketSession:
             call = await self._authenticate()
             self._bridges[bridge := GraphqlApiBridge(call)] = id
             found = await dispatch_request(call, body, self._headers, way=bridge)
-            del body  # a subscription would keep all of its message
+            del body  # or a subscription would retain the whole message
             if not isinstance(found, GraphqlResult):
                 await self._follow(id, found)
             elif not found.data:
@@ -240,7 +246,7 @@ class _SocketSession:
                 await self._send(_message(id, "next", encode_response(found)))
                 await self._end(id, "complete")
         except Unavailable as error:
-            # Nothing of it has run, and clients repeat only what a closed socket has left open.
+            # Nothing has run. Close the socket, because only then do clients retry an unfinished operation.
             raise _CloseSocket(_TRY_AGAIN_LATER, error.message) from None
         except ThaiyyalError as error:
             request_id = self._request.request_id if call is None else call.caller.request_id
@@ -249,7 +255,7 @@ class _SocketSession:
             await self._refuse(id, error, request_id)
         except _CloseSocket:
             raise
-        except Exception:  # the edge of a request
+        except Exception:  # last-resort handler for the request
             log.exception(
                 "a request failed by a fault of ours", extra={"event": "api.fault", "route": self._route.path}
             )
@@ -273,12 +279,12 @@ class _SocketSession:
         await self._end(id, "error", rejection_for(error, request_id).result.errors)
 
     async def _end(self, id: str, kind: str, payload: bytes = b"") -> None:
-        """Its id is free before the client hears of that."""
+        """Send an operation's final message. Its id is released first, so that the client can reuse it at once."""
         self._operations.pop(id, None)
         await self._send(_message(id, kind, payload))
 
     async def _send(self, message: bytes) -> None:
-        """Waits for its turn, and for a slow reader. Who gives that up takes the message back."""
+        """Queue a message, and wait until it is written. Cancelling the wait removes it from the queue."""
         written: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._outbox[written] = message
         self._outbox_ready.set()
@@ -288,8 +294,10 @@ class _SocketSession:
             self._outbox.pop(written, None)
 
     async def _write(self) -> None:
-        """One message at a time. Operations must not: in aiohttp all wait for one future, which each could cancel.
-        Raises _Closing."""
+        """Write the queued messages one at a time. Raises `_CloseSocket`.
+
+        Operations must not write directly: in aiohttp, all writers wait on one future, which any of them could cancel.
+        """
         while True:
             await self._outbox_ready.wait()
             self._outbox_ready.clear()
@@ -312,7 +320,10 @@ def _message(id: str, kind: str, payload: bytes = b"") -> bytes:
 
 
 def _headers_in(payload: Raw) -> dict[str, str]:
-    """Of `connection_init`: at its top, or under `headers`, where several clients put them. Raises _Closing."""
+    """Return the authentication headers in a `connection_init` payload. Raises `_CloseSocket`.
+
+    They may be at the top level, or under `headers`, where several clients put them.
+    """
     try:
         given: dict[str, Any] = (
             msgspec.json.decode(bytes(payload) or b"null", type=dict[str, Any] | None) or {}

@@ -1,5 +1,8 @@
-"""The transport graphql-sse, with a connection for each operation. A stream that ends without `complete` is to be asked
-for again; the `id` of a message is its cursor, so `Last-Event-ID` goes on behind it."""
+"""The graphql-sse transport, with one connection for each operation.
+
+A client should reconnect if a stream ends without `complete`. Each message's `id` is its cursor, so `Last-Event-ID`
+resumes after it.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +23,9 @@ _COMPLETE: Final = b"event: complete\ndata:\n\n"
 
 
 def stream_of(call: Call, found: GraphqlResult | SubscriptionStream) -> StreamReply:
-    """One answer, or many."""
+    """Return an event stream for a single result or a subscription."""
     reply = StreamReply(_parts(call, found), content_type=f"{EVENT_STREAM}; charset=utf-8")
-    reply.keep_alive = (
-        True  # after `Connection: close`, `fetch` of Node.js takes a broken stream for a whole one
-    )
+    reply.keep_alive = True  # with `Connection: close`, Node.js `fetch` treats a broken stream as complete
     return reply
 
 
@@ -47,6 +48,6 @@ async def _parts(call: Call, found: GraphqlResult | SubscriptionStream) -> Async
                 sent_at = loop.time()
         except ThaiyyalError as error:
             yield b": %b\n\n" % " ".join(error.message.split()).encode(errors="replace")
-            # Some clients take a stream that ends well for one that is complete.
+            # Reset the connection, because some clients treat a clean end as completion.
             raise ConnectionResetError("the subscriber is to ask again") from None
     yield _COMPLETE

@@ -1,4 +1,4 @@
-"""Trusted documents: texts of GraphQL that a tenant keeps under their hashes. Act when full: refuse."""
+"""Trusted GraphQL documents, stored by tenant and hash. When a limit is reached, new ones are rejected."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from node.coordinator.state.tables import Rows, Table
 
 PREFIX: Final = "sha256:"
 documents_max: Final = 1000
-"""Of a tenant. This and the next decide inside `apply`: another number is another rule."""
+"""The limit per tenant. `apply` enforces this and the next limit, so changing either changes the state machine."""
 documents_bytes_max: Final = 8 * 1024 * 1024
 
 Key = tuple[str, str]  # (tenant, id)
 
 
 class TrustedDocument(Struct, array_like=True, frozen=True, gc=False):
-    """It belongs to the tenant. `name` is for people: that of its file, say."""
+    """A document that belongs to a tenant. `name` is a display name, such as its file name."""
 
     text: str
     name: str
@@ -32,12 +32,12 @@ class TrustedDocument(Struct, array_like=True, frozen=True, gc=False):
 
     @property
     def size(self) -> int:
-        """In bytes."""
+        """The size of the text in bytes."""
         return len(self.text.encode())
 
 
 class TrustedDocumentRows(Rows[Key, TrustedDocument]):
-    """With the size of each, by tenant and id."""
+    """The rows of trusted documents, with an index of their sizes by tenant and id."""
 
     __slots__ = ("sizes",)
 
@@ -56,13 +56,13 @@ class TrustedDocumentRows(Rows[Key, TrustedDocument]):
             del self.sizes[key[0]]
 
     def load(self, rows: Iterable[tuple[Key, TrustedDocument]]) -> None:
-        """See Rows."""
+        """Load the rows, and build the size index."""
         for key, row in rows:
             self[key] = row
         self.changed = {}
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that the size index matches the rows."""
         indexed_sizes = {
             (tenant, id): size for tenant, sizes in self.sizes.items() for id, size in sizes.items()
         }
@@ -75,12 +75,12 @@ DOCUMENTS: Final = Table(
 
 
 def id_of(text: str) -> str:
-    """Of the very text."""
+    """Return a document's id, which is the hash of its exact text."""
     return PREFIX + hashlib.sha256(text.encode()).hexdigest()
 
 
 class PutDocument(Command, frozen=True, tag=355):
-    """Trust a document. One that is trusted already only takes the name, if it is given one."""
+    """Adds a trusted document. If it already exists, only its name is updated, provided that one is given."""
 
     feature_level = GRAPHQL_LEVEL
     tenant: str
@@ -114,7 +114,7 @@ class PutDocument(Command, frozen=True, tag=355):
 
 
 class DeleteDocument(Command, frozen=True, tag=356):
-    """Trust it no more."""
+    """Deletes a trusted document."""
 
     feature_level = GRAPHQL_LEVEL
     tenant: str
@@ -129,5 +129,5 @@ class DeleteDocument(Command, frozen=True, tag=356):
 
 
 def unknown_document_message(id: str) -> str:
-    """What is said of one that is not there."""
+    """Return the error message for an unknown document id."""
     return f"no trusted document has the id {id[:100]!r}; `thaiyyal-node access documents list` shows them"

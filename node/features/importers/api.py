@@ -1,4 +1,4 @@
-"""/v1/imports: it only computes, and keeps nothing."""
+"""The route `/v1/imports`, which converts a file and stores nothing."""
 
 from __future__ import annotations
 
@@ -79,9 +79,9 @@ SCHEMAS: Final[dict[str, Json]] = {
     problems=(400, 408, 413, 415, 422, 429, 503),
 )
 async def import_workflow(call: Call) -> AnyReply:
-    """Turn the file of another engine into workflows, with a report.
+    """Convert another engine's file to workflows, with an import report.
 
-    The body is the file as it is, of up to 10 MiB. Nothing of it is run or stored.
+    The request body is the unmodified file, up to 10 MiB. It is neither run nor stored.
     """
     parameters = call.query()
     engine = parameters.get("from") or None

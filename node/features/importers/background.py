@@ -1,4 +1,7 @@
-"""The turns at importing. Each file has a process of its own, so nothing of it stays, and an idle node has none."""
+"""Runs imports in subprocesses, with concurrency limits.
+
+Each file gets its own process, so none of its content stays in memory, and an idle node has no import process.
+"""
 
 from __future__ import annotations
 
@@ -15,18 +18,18 @@ from node.framing import encode_frame
 
 processes_max: Final = 2
 imports_max: Final = 8
-"""That run or wait; one more is refused."""
+"""The maximum number of running and queued imports. Further requests are rejected."""
 imports_of_caller_max: Final = 4
 import_s_max: Final = 60.0
 answer_bytes_max: Final = 64 * 1024 * 1024
 
 
 class ImportService(BackgroundService):
-    """Owner of the processes, each for as long as its request lasts."""
+    """Manages the import subprocesses, each of which lives for one request."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """Nothing is started yet."""
+        """Create the service without starting a process."""
         return cls()
 
     def __init__(self) -> None:
@@ -34,7 +37,7 @@ class ImportService(BackgroundService):
         self._callers: list[str] = []
 
     async def import_file(self, job: ImportJob, *, who: str) -> ImportResponse:
-        """Raises Overloaded, TooLarge, Unavailable."""
+        """Import a file in a subprocess. Raises `Overloaded`, `TooLarge` or `Unavailable`."""
         wait = "are under way at this node; ask again in a moment"
         if self._callers.count(who) >= imports_of_caller_max:
             raise Overloaded(

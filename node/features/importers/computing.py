@@ -1,4 +1,4 @@
-"""The process that imports one file for a node, with bounds on its memory. The node ends it."""
+"""The subprocess that imports one file, under a memory limit. The node terminates it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def _run_job(job: ImportJob) -> ImportResponse:
     try:
         imported = import_source(job.content, job.name, job.engine)
         body = {**msgspec.structs.asdict(imported), "whole": imported.is_complete}
-        for key in ("constructs", "to_make"):  # with the fields that are empty
+        for key in ("constructs", "to_make"):  # include the fields that have default values
             body[key] = [msgspec.structs.asdict(each) for each in body[key]]
         return ImportResponse(msgspec.json.encode(body) + b"\n")
     except NotImportable as error:
@@ -33,9 +33,9 @@ def _run_job(job: ImportJob) -> ImportResponse:
 
 
 def main() -> None:
-    """Its argument is the id of the node's process."""
+    """Import one file. The command-line argument is the node's process id."""
     confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=memory_bytes_max, open_files_max=64)
-    os.nice(5)  # steps of executions, and the node itself, go first
+    os.nice(5)  # the node and its steps have priority
     write_to_node(ImporterReady())
     write_to_node(_run_job(msgspec.msgpack.decode(read_from_node(), type=ImportJob)))
 

@@ -1,4 +1,4 @@
-"""Between a node and the process that imports for it."""
+"""The messages between a node and its import subprocess."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class ImportJob(Struct, frozen=True):
 
 
 class ImportResponse(Struct, frozen=True):
-    """`json`: the body of the reply. Without it, `refusal` says why."""
+    """The outcome of an import: the HTTP response body in `json`, or else the reason for failure in `refusal`."""
 
     json: bytes = b""
     refusal: str = ""

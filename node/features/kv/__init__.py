@@ -1,1 +1,1 @@
-"""Small values under names."""
+"""The key-value store. Read `state.py` first; `api.py` has the routes."""

@@ -1,4 +1,4 @@
-"""/v1/kv: small values that programs and people keep under a name, with compare-and-set by revision."""
+"""Routes under /v1/kv: a key-value store with compare-and-set by revision."""
 
 from __future__ import annotations
 
@@ -50,13 +50,18 @@ from node.values.classified_inputs import is_mask
 TAG: Final = "values"
 TAG_ABOUT: Final = "Small values under names: flags, cursors, locks"
 
-revision_max: Final = 1 << 53  # what JSON readers keep exact
+revision_max: Final = 1 << 53  # the largest integer that all JSON parsers read exactly
 
 
 class KvBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/kv/{key}`. `if_revision`: only instead of the value of that revision; 0: only where there is none.
-    Under one `key` (or header Idempotency-Key) the value is written once, however often it is sent.
-    `class`: it is masked for who may not read these; `none` takes a class away. `subject`: whom it is about."""
+    """A value to store, for `PUT /v1/kv/{key}`.
+
+    With `if_revision`, the write succeeds only if the entry has that revision; 0 means that it must not exist. Requests
+    with the same `key` (or Idempotency-Key header) write the value only once.
+
+    `class` masks the value for callers who may not read those data classes, and `none` removes the classification.
+    `subject` identifies the people whom the value is about.
+    """
 
     value: AnyValue
     if_revision: Annotated[int, Meta(ge=0, le=revision_max)] | None = None
@@ -81,15 +86,15 @@ _IF_REVISION: Final = query(
     problems=(400, 404, 503),
 )
 async def get_value(call: Call) -> AnyReply:
-    """One of them; linearizable."""
+    """Get the value of a key. The read is linearizable by default."""
     view, age = await _read(call, GetKv(call.caller.tenant, call.parameters["key"]))
     return Reply(_json(view) + b"\n", headers=age)
 
 
 async def _read(call: Call, leader_query: Query[A]) -> tuple[A, bytes]:
-    """The answer, and the headers that say how old it is where the caller has said `stale`."""
+    """Run a query. Return its result, and headers with its age if the caller allowed a `stale` read."""
     if is_stale_read(call.query()):
-        with contextlib.suppress(NotLeader):  # what is marked opens only once the leader has recorded that
+        with contextlib.suppress(NotLeader):  # the leader must audit each read of a classified value
             return await call.call_leader(leader_query, stale=True), stale_read_headers(call, stale=True)
     return await call.call_leader(leader_query), b""
 
@@ -108,7 +113,7 @@ async def _read(call: Call, leader_query: Query[A]) -> tuple[A, bytes]:
     problems=(400, 503),
 )
 async def list_values(call: Call) -> AnyReply:
-    """Small values that are kept under names, in the order of their keys."""
+    """List key-value entries, sorted by key."""
     query = call.query()
     limit = query.integer("limit", 100)
     page, age = await _read(
@@ -127,7 +132,7 @@ async def _classify_body(call: Call, body: bytes) -> BodyClassification:
     try:
         fields = reader_of(KvBody).decode(body)
     except ApiError:
-        if b'"class"' in body or b'"subject"' in body:  # it would be kept as it is
+        if b'"class"' in body or b'"subject"' in body:  # otherwise the body would be stored unmasked
             raise
         return BodyClassification()
     if not (classes := classes_of(fields.classes, fields.subject)):
@@ -150,7 +155,7 @@ async def _classify_body(call: Call, body: bytes) -> BodyClassification:
     classify_body=_classify_body,
 )
 async def put_value(call: Call) -> AnyReply:
-    """Keep a value of up to 32 KiB; with `if_revision` only in place of the one that was read."""
+    """Store a value of up to 32 KiB. Use `if_revision` for compare-and-set."""
     fields = await call.read(KvBody)
     value = bytes(fields.value)
     if not call.parameters["key"]:
@@ -178,7 +183,7 @@ async def _put_classified(call: Call, put: PutKvMutation, fields: KvBody) -> KvV
             put if call.node.level() < PutClassifiedKvMutation.feature_level else classified
         )
     row, encryptor = await new_key_row(call, classes, fields.subject)
-    # Made without a key, it would tell whoever tries values which one it is.
+    # Use a keyed hash, because a plain hash would let anyone confirm a guess of the value.
     operation = put.operation and encryptor.hash_text("kv", repr((put.operation, classes, row.subjects)))
     stored = await call.call_leader(
         replace(classified, value=encryptor.encrypt(put.value), operation=operation, row=msgpack.encode(row))
@@ -197,7 +202,7 @@ async def _put_classified(call: Call, put: PutKvMutation, fields: KvBody) -> KvV
     before=_value_before,
 )
 async def delete_value(call: Call) -> AnyReply:
-    """Forget one."""
+    """Delete a key-value entry."""
     query = call.query()
     revision = query.integer("if_revision", -1)
     await call.call_leader(
@@ -212,7 +217,9 @@ async def delete_value(call: Call) -> AnyReply:
 
 
 def _operation_id(call: Call, key: str | None, value: bytes, revision: int | None) -> str:
-    """What tells a repetition: the client's key, and all that the request says. "" without a key."""
+    """Return the id that detects retries, made of the idempotency key and a hash of the request, or ""
+    without a key.
+    """
     key = idempotency_key_of(call, key)
     if key is None:
         return ""

@@ -1,4 +1,4 @@
-"""A value with a `class` or a `subject` is sealed by the node that takes it, under a row of keys of its own."""
+"""Encrypts a value that has a `class` or `subject` under its own key row, on the node that receives it."""
 
 from __future__ import annotations
 
@@ -20,11 +20,12 @@ NONE: Final = "none"
 _Class = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9_-]{0,31}$(?!\n)")]
 ClassNames = _Class | Annotated[list[_Class], Meta(min_length=1, max_length=8)] | None
 SubjectNames = str | int | Annotated[list[str | int], Meta(max_length=subjects_max)] | None
-_IDENTIFYING_KINDS: Final = (b"m", b"a")  # mail addresses and accounts; a customer's number makes a good key
+# email addresses and bank accounts; a customer number is fine in a key
+_IDENTIFYING_KINDS: Final = (b"m", b"a")
 
 
 def classes_of(names: ClassNames, subjects: SubjectNames) -> DataClasses:
-    """What is about somebody is personal, unless it says otherwise. Raises ApiError."""
+    """Return the data classes of a value. With a subject, the default is `personal`. Raises ApiError."""
     classes = merge_classes([names] if isinstance(names, str) else names or ())
     if NONE not in classes:
         return classes or (("personal",) if _subject_list(subjects) else ())
@@ -36,7 +37,10 @@ def classes_of(names: ClassNames, subjects: SubjectNames) -> DataClasses:
 async def new_key_row(
     call: Call, classes: DataClasses, subjects: SubjectNames
 ) -> tuple[NewDataKey, ClassEncryptor]:
-    """For the value that a call puts. Raises ApiError, Conflict, and RequestInvalid without a master key."""
+    """Return a new key row and its encryptor, for the value that a call stores.
+
+    Raises ApiError or Conflict, or RequestInvalid if there is no master key.
+    """
     if call.node.level() < CLASSIFICATION_LEVEL:
         raise Conflict(
             f"`class` and `subject` need feature level {CLASSIFICATION_LEVEL} of the cluster: upgrade all nodes first"

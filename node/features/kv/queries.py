@@ -1,5 +1,7 @@
-"""What is asked about small values under names: `/v1/kv`. Linearizable: each takes effect once, between its beginning
-and its end."""
+"""Leader queries and mutations for the key-value store.
+
+They are linearizable: each takes effect exactly once, between its start and its end.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,7 @@ _LIST_MAX: Final = 1000
 
 
 class KvView(Struct, frozen=True, array_like=True):
-    """One value. `revision` is never that of another value, whatever the name."""
+    """A key-value entry. Its `revision` is unique across all keys."""
 
     key: str
     value: Value
@@ -39,14 +41,14 @@ class KvView(Struct, frozen=True, array_like=True):
 
 
 class KvPage(Struct, frozen=True, array_like=True):
-    """In the order of keys; `cursor` continues after the last one, None at the end."""
+    """A page of entries, sorted by key. `cursor` continues after the last one, and is None at the end."""
 
     items: list[KvView]
     cursor: str | None
 
 
 class GetKv(Query[KvView], frozen=True, tag=1):
-    """One value. Raises NotFound."""
+    """Returns one entry. Raises NotFound."""
 
     method = "engine.kv"
     asked_by = "any node"
@@ -62,7 +64,7 @@ class GetKv(Query[KvView], frozen=True, tag=1):
 
 
 class ListKv(Query[KvPage], frozen=True, tag=2):
-    """Those whose key begins with `prefix`."""
+    """Lists the entries whose key starts with `prefix`."""
 
     method = "engine.kv"
     asked_by = "any node"
@@ -82,8 +84,10 @@ class ListKv(Query[KvPage], frozen=True, tag=2):
 
 
 class PutKvMutation(Mutation[KvView], frozen=True, tag=90):
-    """Keep a value. `if_revision`: only instead of that one, 0: only where there is none. Raises Conflict, TooLarge,
-    Overloaded."""
+    """Stores a value. Raises Conflict, TooLarge or Overloaded.
+
+    With `if_revision`, the entry must have that revision. 0 means that it must not exist.
+    """
 
     asked_by = "any node"
     tenant: str
@@ -98,7 +102,10 @@ class PutKvMutation(Mutation[KvView], frozen=True, tag=90):
 
 
 class PutClassifiedKvMutation(PutKvMutation, frozen=True, tag=220):
-    """See `state.KvMarks`. `row`: an encoded NewKey, or nil. The answer has the mask: who writes knows the value."""
+    """Stores a value with a `KvClassification`. `row` is an encoded `NewDataKey`, or nil.
+
+    The response has the mask instead of the value, which the writer already knows.
+    """
 
     feature_level = state.CLASSIFICATION_LEVEL
     row: Plain = b"\xc0"
@@ -125,7 +132,7 @@ class PutClassifiedKvMutation(PutKvMutation, frozen=True, tag=220):
 
 
 class DeleteKvMutation(Mutation[None], frozen=True, tag=91):
-    """Forget a value. Raises NotFound, Conflict."""
+    """Deletes an entry. Raises NotFound or Conflict."""
 
     asked_by = "any node"
     tenant: str
@@ -140,8 +147,11 @@ class DeleteKvMutation(Mutation[None], frozen=True, tag=91):
 async def _decrypted_views(
     leader: Coordinator, tenant: str, found: Sequence[tuple[str, KvEntry]]
 ) -> list[KvView]:
-    """Marked values are opened or masked here, with the keys of this very moment: by the time that another node asked
-    for them, they might have gone with the value."""
+    """Return views of the entries, with classified values decrypted or masked.
+
+    This happens on the leader. By the time another node requested the keys, they might have been deleted with the
+    value.
+    """
     views = [_view(key, entry) for key, entry in found]
     key_scopes = {
         index: key_scope

@@ -1,11 +1,10 @@
-"""Small values that programs and people keep under a name: feature flags, cursors, locks by version.
+"""The tables and commands of the key-value store, which holds feature flags, cursors, locks and the like.
 
-Each change gets a revision: one counter for all tenants and names, which never goes back. So a version that was seen
-once is never that of another value, also when the name was deleted and made again, and "only if it is still this
-version" is a safe compare-and-set.
+Each change gets a revision from one increasing counter for all tenants and keys. A revision is never reused, even if a
+key is deleted and created again, so compare-and-set by revision is safe.
 
-Each change also has the name of the request that asked for it. Clients, proxies and nodes repeat a request whose answer
-was lost; carried out twice, an old value would come back over what others have written since.
+Each change also records the id of its request. Clients, proxies and nodes retry a request whose response was lost, and
+applying it twice would overwrite newer values with an old one.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ KvName = tuple[str, str]  # (tenant, key)
 
 
 class KvEntry(Struct, array_like=True, frozen=True, gc=False):
-    """One value, encoded by the codec of the language."""
+    """A stored value, encoded with the language's codec."""
 
     value: bytes
     revision: int
@@ -38,14 +37,14 @@ class KvEntry(Struct, array_like=True, frozen=True, gc=False):
 
 
 class KvOperation(Struct, array_like=True, frozen=True, gc=False):
-    """A change of late, under its revision: what it is answered if it is asked for again."""
+    """A recent change, stored by revision so that a retry gets the same response."""
 
     operation: str
     at: float
 
 
 class KvTable(Rows[KvName, KvEntry]):
-    """Every value; keys in order, and how much a tenant has."""
+    """All key-value entries, with the sorted keys and the total size of each tenant."""
 
     __slots__ = ("_order", "_sizes")
 
@@ -73,23 +72,23 @@ class KvTable(Rows[KvName, KvEntry]):
             del self._order[tenant], self._sizes[tenant]
 
     def load(self, rows: Iterable[tuple[KvName, KvEntry]]) -> None:
-        """See Rows."""
+        """Load stored rows, and rebuild the sorted keys and the sizes."""
         for name, entry in rows:
             self[name] = entry
         self.changed = {}
 
     def count(self, tenant: str) -> int:
-        """How many values a tenant has."""
+        """Return the number of entries that a tenant has."""
         return len(self._order.get(tenant, ()))
 
     def size_with(self, name: KvName, value: bytes) -> int:
-        """Bytes of a tenant's keys and values, with this one."""
+        """Return the total size that the tenant's entries would have after storing this value."""
         known = self.get(name)
         before = _size(name[1], known.value) if known is not None else 0
         return self._sizes.get(name[0], 0) + _size(name[1], value) - before
 
     def page(self, tenant: str, *, prefix: str, after: str | None, limit: int) -> list[tuple[str, KvEntry]]:
-        """Up to `limit` entries whose key begins with `prefix`, in order of keys, after the key `after`."""
+        """Return up to `limit` entries whose key starts with `prefix` and follows `after`, sorted by key."""
         order = self._order.get(tenant, [])
         start = bisect_left(order, prefix) if after is None or after < prefix else bisect_right(order, after)
         found = []
@@ -100,7 +99,7 @@ class KvTable(Rows[KvName, KvEntry]):
         return found
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that the sorted keys and sizes match the entries, and that revisions are unique."""
         tenants = {tenant for tenant, _ in self}
         assert tenants == set(self._order) == set(self._sizes)
         for tenant in tenants:
@@ -111,7 +110,7 @@ class KvTable(Rows[KvName, KvEntry]):
 
 
 class KvOperationLog(Rows[int, KvOperation]):
-    """Changes by revision, the last so many."""
+    """The most recent changes, by revision."""
 
     __slots__ = ("_revisions",)
 
@@ -121,15 +120,15 @@ class KvOperationLog(Rows[int, KvOperation]):
 
     @property
     def revision(self) -> int:
-        """Of the last change; 0: there was none."""
+        """The revision of the last change, or 0 if there was none."""
         return next(reversed(self), 0)
 
     def revision_of(self, operation: str) -> int | None:
-        """The revision that this operation has made; None: it was not carried out, or long ago."""
+        """Return the revision that an operation created, or None if it was never applied or is too old."""
         return self._revisions.get(operation)
 
     def add(self, operation: str, now: float, kept_max: int) -> int:
-        """The revision of a new change."""
+        """Record a change, and return its revision."""
         revision = self.revision + 1
         self[revision] = KvOperation(operation, now)
         self._revisions[operation] = revision
@@ -140,7 +139,7 @@ class KvOperationLog(Rows[int, KvOperation]):
         return revision
 
     def load(self, rows: Iterable[tuple[int, KvOperation]]) -> None:
-        """See Rows."""
+        """Load stored rows, and rebuild the index by operation."""
         super().load(rows)
         self._revisions = {done.operation: revision for revision, done in self.items()}
 
@@ -150,15 +149,18 @@ CHANGES: Final = Table("kv_done", "revision INTEGER, operation TEXT, at REAL", K
 
 
 class KvClassification(Struct, array_like=True, frozen=True):
-    """Of a value that says its class, from MARKS_LEVEL on. It is sealed under `row`, which belongs to its key and lives
-    as long as the value; None: it has no class. `says_subjects`: if it has none, that is on purpose."""
+    """The classification of a key-value entry. It requires CLASSIFICATION_LEVEL.
+
+    The value is encrypted under `row`, which belongs to the entry and is deleted with the value. `row` is None if the
+    value has no data class. `says_subjects` means that the request set `subject`, so an empty list is intentional.
+    """
 
     row: NewDataKey | None
     says_subjects: bool
 
 
 class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
-    """Keep a small value under a name. `if_revision`: only in place of that one, 0: only where there is none."""
+    """Stores a value. With `if_revision`, the entry must have that revision; 0 means that it must not exist."""
 
     tenant: str
     key: str
@@ -201,7 +203,10 @@ class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
         return AuditDescription("putValue", self.key)
 
     def _apply_classification(self, context: ApplyContext, before: KeyRow | None) -> None:
-        """Nothing refuses it after this. `before`: of the value that it takes the place of."""
+        """Validate the classification, and add the key row. The command must not be rejected after this.
+
+        `before` is the key row of the value being replaced.
+        """
         if self.marks is None and before is not None and before.classes:
             raise Refusal(
                 "conflict",
@@ -223,7 +228,7 @@ class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
 
 
 class DeleteKv(Command, frozen=True, tag=91):
-    """Forget it."""
+    """Deletes an entry and its key row."""
 
     tenant: str
     key: str
@@ -247,9 +252,7 @@ class DeleteKv(Command, frozen=True, tag=91):
         return AuditDescription("deleteValue", self.key)
 
 
-_ENTRY_BYTES: Final = (
-    150  # counted for an entry beside its key and value, so that many tiny ones are bounded too
-)
+_ENTRY_BYTES: Final = 150  # overhead per entry, which also limits the number of tiny ones
 
 
 def _size(key: str, value: bytes) -> int:
@@ -257,7 +260,10 @@ def _size(key: str, value: bytes) -> int:
 
 
 def _row_to_forget(state: State, key: str, known: KvEntry | None) -> bytes:
-    """The id of the row of keys of a value that is about to go; b"": it has none. Raises Refusal."""
+    """Return the key row id of a value about to be replaced or deleted, or b"" if it has none.
+
+    Raises `Refusal` if the value is under legal hold.
+    """
     key_scope = key_scope_of(known.value) if known is not None else None
     row = state.key_rows.get(key_scope.row) if key_scope is not None else None
     if key_scope is None or row is None or row.kept != key:

@@ -1,11 +1,12 @@
-"""Changes that the history speaks for: found, tried on a share of executions, and kept only if they prove themselves.
+"""The optimizer: suggests workflow changes that are based on execution history.
 
-Read `suggestion.py` first. Nothing here is a learned model (ADR 0059).
+A suggestion is tried on a share of the executions, and is adopted only if it delivers the predicted improvement. No
+machine learning is involved (ADR 0059). Read `suggestion.py` first.
 
-    rules/       one file for each kind: a query, a patch, its text
-    paper/       recorded executions run again through the scheduler, in virtual time
-    trying/      a suggestion as a release, and whether its promise was kept
-    expecting/   what the leader is told of usual times
+    rules/         one module for each kind of suggestion: its query, patch and description
+    simulation/    replays recorded executions through the scheduler, in virtual time
+    experiments/   tries suggestions in a canary release, and checks their predictions
+    estimates/     supplies the leader with typical durations
 """
 
 STABLE_ID = "optimizing"

@@ -1,4 +1,4 @@
-"""The leader has the rules look at a workflow: once an hour if it was used, and when somebody asks."""
+"""Runs the optimizer rules on a workflow: on request, and once an hour if the workflow was used."""
 
 from __future__ import annotations
 
@@ -50,17 +50,20 @@ log: Final = logging.getLogger(__name__)
 
 ANALYSIS_INTERVAL_S: Final = 3600.0
 EXECUTIONS_MIN: Final = 20
-"""A workflow that has had fewer is not looked at by itself."""
+"""A workflow with fewer executions is not analyzed automatically."""
 _USUAL_LAG_S: Final = 30.0  # The tables of a busy node always lag. That does not affect days of data.
-_LAG_TOLERANCE_S: Final = 1.0  # tables that lack more have not shown a look all that the sums count
+_LAG_TOLERANCE_S: Final = 1.0  # With more lag, an analysis misses some of the counted usage.
 
 
 class NoSpareCpu(Exception):
-    """A look that nobody has asked for is put off."""
+    """Raised to postpone an automatic analysis while the node is busy."""
 
 
 def recent_usage(state: State, key: str, now: float) -> tuple[tuple[int, int], int]:
-    """(`Seen.used`, executions of the days that rules see), by the replicated sums: without a query."""
+    """Return the value for `AnalysisSummary.used`, and the execution count of the analyzed period.
+
+    Both come from the replicated usage totals, so no analytics query is needed.
+    """
     today, name = int(now // DAY_S), name_of(key)
     found = [
         (day, row)
@@ -72,7 +75,10 @@ def recent_usage(state: State, key: str, now: float) -> tuple[tuple[int, int], i
 
 
 def is_stale(state: State, key: str, now: float) -> bool:
-    """Could a look find something else? A few more executions within the hour do not count."""
+    """Return whether a new analysis could find something different.
+
+    A few more executions within the hour do not count.
+    """
     suggestions, (used, _) = suggestions_row(state, key), recent_usage(state, key, now)
     summary = suggestions.seen
     if not suggestions.looked_at or summary.version != state.workflows[key].current.version:
@@ -84,7 +90,10 @@ def is_stale(state: State, key: str, now: float) -> bool:
 
 
 async def workflows_due(leader: Coordinator) -> list[str]:
-    """The workflows that have had executions since their last look, an hour ago or more; tenants take turns."""
+    """Return the workflows that were last analyzed at least an hour ago, and have been used since.
+
+    The list is ordered round-robin by tenant.
+    """
     state, now = leader.state, leader.cluster_clock.now()
     found = []
     async for key, workflow in scan_in_chunks(state.workflows.items()):
@@ -102,13 +111,13 @@ async def workflows_due(leader: Coordinator) -> list[str]:
 
 
 class AnalyticsTablesUnavailable(Unavailable):
-    """No voter answers a query."""
+    """Raised when no voter responds to an analytics query."""
 
 
 async def fetch_traffic(
     leader: Coordinator, tables: AnalyticsQueryService, key: str
 ) -> AnalyticsResult[WorkflowTraffic]:
-    """Raises NotFound, and what the tables do."""
+    """Return the recent traffic of the live version. Raises `NotFound` and analytics errors."""
     tenant, id = name_of(key)
     version = find_registered(leader.state, tenant, id).current.version
     try:
@@ -123,7 +132,10 @@ async def fetch_traffic(
 
 
 class WorkflowAnalysis:
-    """One, at one workflow. `has_room`: asked before each query; None: somebody waits for it."""
+    """One run of all rules on one workflow.
+
+    `has_spare_cpu` is checked before each query. It is None if a user is waiting for the result.
+    """
 
     def __init__(
         self,
@@ -140,7 +152,10 @@ class WorkflowAnalysis:
         self._problems: list[str] = []
 
     async def run(self) -> None:
-        """Raises NoProcessor, NotFound, Conflict, and what the tables and a proposal do."""
+        """Run the rules and commit their findings.
+
+        Raises `NoSpareCpu`, `NotFound`, `Conflict`, and the errors of analytics queries and proposals.
+        """
         leader, key, (tenant, id) = self._leader, self._key, name_of(self._key)
         leader.check_level(OPTIMIZING_LEVEL)
         await self._check_can_continue()
@@ -152,7 +167,7 @@ class WorkflowAnalysis:
         until = traffic.freshness.complete_until
         self._note_gaps(traffic.freshness)
         if until < now - _LAG_TOLERANCE_S:
-            used = (0, 0)  # the next look has more to see
+            used = (0, 0)  # The next analysis will see more data.
         if traffic.value.executions:
             query = FindSuggestions(
                 *(id, live.version, definition.payload, "", until - HISTORY_DAYS * DAY_S, until),
@@ -223,7 +238,10 @@ class WorkflowAnalysis:
         )
 
     def _best_findings(self) -> list[RuleFinding]:
-        """Those that promise the largest part of their measure come first, and get the lowest numbers."""
+        """Return the findings that fit the limits, with the largest relative improvement first.
+
+        Suggestions are numbered in this order.
+        """
         suggestions = suggestions_row(self._leader.state, self._key)
         found = [each for each in self._findings if not is_suppressed(suggestions, each)]
         found.sort(
@@ -236,7 +254,7 @@ class WorkflowAnalysis:
 async def _step_input_usage(leader: Coordinator, payload: bytes, plan: bytes) -> dict[str, EdgeInputUsage]:
     try:
         return dict((await leader._definitions.compiled(payload, plan)).takes)
-    except (Conflict, RequestInvalid):  # this node lacks some of its steps
+    except (Conflict, RequestInvalid):  # This node lacks some of the step types.
         return {}
 
 

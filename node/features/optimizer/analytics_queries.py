@@ -1,4 +1,4 @@
-"""What is asked of the tables to find suggestions."""
+"""The analytics query that finds suggestions."""
 
 from __future__ import annotations
 
@@ -16,12 +16,15 @@ from node.language.runtime.input_digest import EdgeInputUsage
 rule_s_max: Final = 10.0
 other_versions_max: Final = 10
 other_versions_bytes_max: Final = 2**20
-"""Of the definitions of further versions that go with an inquiry."""
+"""The maximum total size of the other versions' definitions that are sent with a query."""
 
 
 class RuleResult(Struct, frozen=True):
-    """`faults`: a line for the log about each patch that validation has refused, and about a rule that has raised.
-    `is_cut`: its time was over before it had seen every step. `has_raised`: it has not come to its end either."""
+    """The findings and faults of one run of a rule.
+
+    `faults` has a log line for each rejected patch, and for an exception. The run is incomplete if the rule ran out of
+    time (`is_cut`) or raised an exception (`has_raised`).
+    """
 
     found: tuple[RuleFinding, ...] = ()
     faults: tuple[str, ...] = ()
@@ -30,11 +33,15 @@ class RuleResult(Struct, frozen=True):
 
 
 class FindSuggestions(AnalyticsQuery[RuleResult], frozen=True):
-    """One rule looks at one version. The evidence can be repeated if the tables are complete up to `until`.
+    """Runs one rule on one workflow version.
 
-    `control`: the stored plan, which tells the effects of Python steps; without it they count as writes. `others`: the
-    definitions of further versions, whose history counts for the steps that are the same in them. `has_callers`: a
-    `sub_workflow` step names this workflow. `nodes`: the members."""
+    The evidence is reproducible if the tables are complete up to `until`.
+
+    - `control`: the stored plan, which gives the effects of Python steps. Without it, they count as writes.
+    - `others`: the definitions of other versions, whose history counts for identical steps.
+    - `has_callers`: whether a `sub_workflow` step refers to this workflow.
+    - `nodes`: the cluster members.
+    """
 
     s_max: ClassVar[float] = rule_s_max
 
@@ -48,15 +55,15 @@ class FindSuggestions(AnalyticsQuery[RuleResult], frozen=True):
     others: dict[int, bytes] = field(default_factory=dict)
     has_callers: bool = False
     offers: tuple[NodeOffer, ...] = ()
-    takes: dict[str, EdgeInputUsage] = field(default_factory=dict)  # as `Compiled` has it
+    takes: dict[str, EdgeInputUsage] = field(default_factory=dict)  # Copied from `Compiled`.
     nodes: tuple[SimulationMember, ...] = ()
 
     def period(self) -> tuple[float, float]:
-        """See Inquiry."""
+        """Return the time range that the query reads."""
         return self.since, self.until
 
     def answer(self, tables: AnalyticsTables) -> RuleResult:
-        """See Inquiry."""
+        """Run the rule."""
         from node.features.optimizer.rule_runner import run_rule
 
         return run_rule(tables, self)

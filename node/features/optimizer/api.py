@@ -1,6 +1,6 @@
-"""/v1/workflows/{id}/suggestions and …/what-if.
+"""Routes for `/v1/workflows/{id}/suggestions` and `/v1/workflows/{id}/what-if`.
 
-Evidence tells of executions, and a patch of the definition: every route takes the right to read both.
+Evidence reveals executions and a patch reveals the definition, so every route requires permission to read both.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from node.features.optimizer.simulation.messages import (
 )
 from node.features.optimizer.views import AutoModeView, SuggestionsView
 
-__all__ = ["SCHEMAS"]  # which is looked for here
+__all__ = ["SCHEMAS"]  # Route discovery reads `SCHEMAS` from this module.
 
 TAG: Final = "optimizing"
 TAG_ABOUT: Final = "How a workflow could run faster, safer or cheaper: suggestions, trying them, what-if"
@@ -58,7 +58,9 @@ SuggestionNumber = Annotated[int, Meta(ge=1, le=2**31 - 1)]
 
 
 class PlanSuggestionsBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`numbers`: of open suggestions. `steps`, `every_s`, `min` and `by_key` are those of a release."""
+    """The experiment to plan. `numbers` lists open suggestions. `steps`, `every_s`, `min` and `by_key` have the same
+    meaning as in a canary release.
+    """
 
     numbers: Annotated[tuple[SuggestionNumber, ...], Meta(min_length=1, max_length=tried_at_once_max)]
     steps: CanaryShares = tuple(share / 100 for share in DEFAULT_TERMS.shares)
@@ -68,26 +70,32 @@ class PlanSuggestionsBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class TrySuggestionsBody(PlanSuggestionsBody, frozen=True):
-    """`numbers`: of open suggestions. The rest is as for a release."""
+    """The experiment to start. `numbers` lists open suggestions. The other fields have the same meaning as in a canary
+    release.
+    """
 
     reason: ReasonText = ""
 
 
 class DeclineSuggestionBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Others see the `reason` among the outcomes."""
+    """A request to decline a suggestion. The `reason` is shown to other users in the list of outcomes."""
 
     reason: ReasonText = ""
 
 
 class SuggestionsAutoBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/workflows/{id}/suggestions/auto`."""
+    """A request to turn automatic optimization on or off."""
 
     on: bool
 
 
 class WhatIfBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """What is absent stays as it was. `slots`: of each worker. `rate`: times the recorded starts. One of `workflow` (a
-    payload) and `suggestion` (a number) stands in for the live version. `last_s`: what ended within so long."""
+    """The scenario to simulate. Omitted fields keep their recorded values.
+
+    `slots` is the number of slots per worker. `rate` multiplies the recorded start rate. Give either `workflow` (a
+    definition) or `suggestion` (a number) to replace the live version. The simulation uses executions that ended in the
+    last `last_s` seconds.
+    """
 
     workers: Annotated[int, Meta(ge=1, le=paper_workers_max)] | None = None
     slots: Annotated[int, Meta(ge=1, le=paper_slots_max)] | None = None
@@ -106,10 +114,10 @@ class WhatIfBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource="Workflow id",
 )
 async def get_suggestions(call: Call) -> AnyReply:
-    """What the last look has found for the live version, what is being tried, and what came of earlier ones."""
+    """List the suggestions for the live version, the running experiment, and earlier outcomes."""
     try:
         id = await _authorized_workflow_id(call)
-    except Conflict as error:  # a page that shows them beside other things has to go on
+    except Conflict as error:  # A page that shows suggestions next to other content must still load.
         auto, id = AutoModeView(False, refused=error.message), workflow_id_of(call)
         return await _suggestions_reply(
             SuggestionsView(id, 0, b"", 0.0, False, 0, (), error.message, auto, [], None, [], [])
@@ -126,7 +134,7 @@ async def get_suggestions(call: Call) -> AnyReply:
     resource="Workflow id",
 )
 async def analyze_workflow(call: Call) -> AnyReply:
-    """The same after the rules have looked at once, which they otherwise do each hour."""
+    """Analyze the workflow now, without waiting for the hourly analysis, and list its suggestions."""
     return await _suggestions_reply(
         await q.analyze_and_wait(call.node.call_leader, await _authorized_workflow_id(call))
     )
@@ -143,7 +151,7 @@ async def analyze_workflow(call: Call) -> AnyReply:
     is_dry_run=True,
 )
 async def plan(call: Call) -> AnyReply:
-    """In which releases suggestions would be tried, and how long that takes; nothing is changed."""
+    """Preview the releases that would try the suggestions, and their duration. Nothing is changed."""
     id, fields = await _authorized_workflow_id(call), await call.read(PlanSuggestionsBody)
     view = await call.call_leader(q.PlanExperiment(_experiment_request(id, fields, "")))
     return Reply(as_json(render.plan_object(view, is_started=False)))
@@ -159,7 +167,7 @@ async def plan(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def try_suggestions(call: Call) -> AnyReply:
-    """Release a version with these suggestions in steps; it is turned back unless they keep their promises."""
+    """Try suggestions in a canary release, which is rolled back unless it improves as predicted."""
     id, fields = await _authorized_workflow_id(call), await call.read(TrySuggestionsBody)
     view = await call.call_leader(
         q.TrySuggestions(_experiment_request(id, fields, fields.reason), call_fingerprint(call, fields))
@@ -177,7 +185,10 @@ async def try_suggestions(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def set_auto(call: Call) -> AnyReply:
-    """Have what cannot change a result tried by itself, with the caller's rights; or no more."""
+    """Turn automatic optimization on or off.
+
+    While it is on, suggestions that cannot change a result are tried automatically, with the caller's permissions.
+    """
     id, fields = await _authorized_workflow_id(call), await call.read(SuggestionsAutoBody)
     return await _suggestions_reply(
         await call.call_leader(q.SwitchAutoMode(id, fields.on, call_fingerprint(call, fields)))
@@ -193,7 +204,7 @@ async def set_auto(call: Call) -> AnyReply:
     resource="Workflow id",
 )
 async def get_suggestion(call: Call) -> AnyReply:
-    """An open suggestion, with the definition before and after it."""
+    """Get an open suggestion, with the definition before and after the change."""
     id = await _authorized_workflow_id(call)
     view = await call.call_leader(q.GetSuggestion(id, _suggestion_number(call)))
     return Reply(as_json(await asyncio.to_thread(render.suggestion_detail_object, id, view)))
@@ -210,7 +221,7 @@ async def get_suggestion(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def decline(call: Call) -> AnyReply:
-    """Say no to a suggestion; it comes back only when its evidence has doubled."""
+    """Decline a suggestion. It is suggested again only when its evidence has doubled."""
     id, fields = await _authorized_workflow_id(call), await call.read(DeclineSuggestionBody)
     mutation = q.DeclineSuggestion(
         id, _suggestion_number(call), fields.reason, key=call_fingerprint(call, fields)
@@ -229,7 +240,7 @@ async def decline(call: Call) -> AnyReply:
     resource="Workflow id",
 )
 async def what_if(call: Call) -> AnyReply:
-    """The last executions of the live version again, on paper: with other workers, load or definition."""
+    """Simulate recent executions of the live version with different workers, load or definition."""
     id, fields = await _authorized_workflow_id(call), await call.read(WhatIfBody)
     if fields.workflow and fields.suggestion is not None:
         raise invalid_value("workflow", "give `workflow` (a payload) or `suggestion` (a number), not both")
@@ -250,7 +261,10 @@ async def what_if(call: Call) -> AnyReply:
 
 
 async def _authorized_workflow_id(call: Call) -> str:
-    """Raises Forbidden, by the name alone; NotFound; Conflict for the feature level."""
+    """Return the workflow ID of the request, after checking permissions and the feature level.
+
+    Raises `Forbidden` (decided by the name alone), `NotFound`, or `Conflict` if the feature level is too low.
+    """
     call.query()
     id = workflow_id_of(call)
     for permission in (Permission.WORKFLOWS, Permission.READ):
@@ -274,7 +288,10 @@ def _experiment_request(id: str, fields: PlanSuggestionsBody, reason: str) -> q.
 
 
 async def _validate_payload(call: Call, payload: bytes) -> bytes:
-    """By the node's own step types, which the process of a replay does not have. Raises RequestInvalid."""
+    """Validate a definition against this node's step types, which the simulation process does not have.
+
+    Raises `RequestInvalid`.
+    """
     payload = payload.decode(errors="replace").encode()
     check = partial(call.node.check, packages=await call.node.catalog.shelf())
     report = await asyncio.to_thread(check, payload)

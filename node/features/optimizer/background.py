@@ -1,4 +1,4 @@
-"""What the leader does by itself: it has the rules look, sees suggestions through, and fetches usual times."""
+"""The leader's background work: analyzing workflows, running experiments and fetching typical durations."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ from node.features.optimizer.state import SUGGESTIONS
 
 
 class OptimizerService(BackgroundService):
-    """Of one node."""
+    """Runs the optimizer's background tasks on one node."""
 
     skip_on_witness = True
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part. Features are made in the order of their names: analytics is there, if the node has it."""
+        """Create the service. The analytics service, if the node has one, must have been created already."""
         manager = None
         if node.coordinator is not None:
-            with suppress(Unavailable):  # whoever asks for the office is told what is missing
+            with suppress(Unavailable):  # `optimizer_of` reports what is missing.
                 manager = OptimizerManager(
                     node.coordinator, node.service(AnalyticsQueryService), cpu_is_available
                 )
@@ -39,19 +39,19 @@ class OptimizerService(BackgroundService):
         self._estimates = estimates
 
     async def run(self) -> None:
-        """See Part."""
+        """Run the manager and the duration fetcher until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             if self.manager is not None:
                 tasks.create_task(self.manager.run(), name="optimizing.office")
             await self._estimates.run()
 
     async def close(self) -> None:
-        """See Part."""
+        """Cancel the manager's tasks."""
         if self.manager is not None:
             await self.manager.close()
 
     def figures(self) -> Mapping[str, Any]:
-        """See Part. Each counter is there from 0 on, or `increase()` would miss its first step."""
+        """Return the metric values. Every counter starts at 0, or `increase()` would miss its first increment."""
         if self.manager is None:
             return {}
         counts, table = self.manager.counts, SUGGESTIONS.of(self.manager.leader.state)

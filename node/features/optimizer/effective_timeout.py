@@ -1,4 +1,4 @@
-"""Which of its timeouts ends an attempt of a step."""
+"""Determines which of a step's timeouts ends an attempt first."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ from node.language.steps.base import Settings
 from node.language.v2.shapes import duration_s
 
 NODE_TIMEOUT_S: Final = 300.0
-"""What a task without a timeout has, unless `task_wall_s_max` of its node says otherwise."""
+"""The time limit of a task that has no timeout, unless the node's `task_wall_s_max` overrides it."""
 
 
 class EffectiveTimeout(NamedTuple):
-    """`code`: of the error that follows. `where`: `policy`, also by a guard; `http`, the request's own; `node`."""
+    """The timeout that ends an attempt, and the error code that it causes.
+
+    `where` is its source: `policy` (which includes guards), `http` (the request timeout) or `node`.
+    """
 
     seconds: float
     code: str
@@ -21,7 +24,7 @@ class EffectiveTimeout(NamedTuple):
 
 
 def effective_timeout(step: OutlineStep, level: int) -> EffectiveTimeout | None:
-    """The one that runs out first; None where a template gives one."""
+    """Return the step's shortest timeout, or None if a template computes one of them."""
     policy_timeout_s = step.policy.timeout_s
     found = (
         EffectiveTimeout(NODE_TIMEOUT_S, "timeout", "node")

@@ -1,4 +1,7 @@
-"""What becomes of a workflow's suggestions by a look, an answer and the end of a release. Pure, and part of `apply`."""
+"""Updates a workflow's suggestions after an analysis, a decision, or the end of a release.
+
+These functions are pure, and run inside `apply`.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,10 @@ def apply_analysis(
     incomplete_kinds: Collection[str],
     now: float,
 ) -> WorkflowSuggestions:
-    """`unseen`: kinds whose rule has not come to its end; what they have found before stays."""
+    """Return the row with the findings of a new analysis.
+
+    `incomplete_kinds` lists the rules that did not finish. Their earlier suggestions are retained.
+    """
     is_same = summary.version == row.seen.version
     before = {(each.found.kind, each.found.key): each for each in row.suggestions}
     retained = {name: each for name, each in before.items() if each.number in row.in_experiment}
@@ -48,7 +54,7 @@ def apply_analysis(
         else:
             numbered += 1
     for name, old in before.items() if is_same else ():
-        # Since another one was kept, the version is too young to speak for this one or against it.
+        # Another suggestion was adopted, and the new version has too little history to confirm or refute this one.
         is_early = old.version != summary.version and summary.executions < old.executions
         if old.found.kind in incomplete_kinds or (
             is_early and now < old.found_at + rows.EXPERIMENT_TIMEOUT_S
@@ -59,14 +65,14 @@ def apply_analysis(
 
 
 def is_suppressed(row: WorkflowSuggestions, found: RuleFinding) -> bool:
-    """Was it declined or turned back, with more than half of this evidence?"""
+    """Return whether the finding was declined or rolled back, and its evidence has not doubled since."""
     return any(
         not each.was_live and found.evidence.weight < 2 * each.weight for each in _decisions_for(row, found)
     )
 
 
 def was_live(row: WorkflowSuggestions, found: RuleFinding) -> bool:
-    """Has a suggestion changed the same thing before, to whichever value?"""
+    """Return whether an adopted suggestion has changed the same setting before, to any value."""
     return any(each.was_live for each in _decisions_for(row, found))
 
 
@@ -81,7 +87,7 @@ def _key(found: RuleFinding) -> str:
 def record_outcome(
     row: WorkflowSuggestions, result: SuggestionResult, version: int, by: str, now: float
 ) -> WorkflowSuggestions:
-    """One suggestion has its outcome. One that was only stopped stays open."""
+    """Return the row with the outcome of one suggestion. A suggestion that was only stopped stays open."""
     suggestion = row.suggestion(result.number)
     assert suggestion is not None, "whoever ends it has looked"
     found = suggestion.found
@@ -114,7 +120,10 @@ def finish_round(
     live: int,
     continues: bool,
 ) -> WorkflowSuggestions:
-    """The present round is over, and `live` points to this version. `goes_on`: with those that wait."""
+    """Return the row after the experiment's current round has ended.
+
+    `live` is the version that is now live. `continues` says whether the queued rounds should still run.
+    """
     experiment = row.trying
     assert experiment is not None, "whoever settles it has looked"
     tried = [each.found for each in row.suggestions if each.number in experiment.rounds[0]]
@@ -145,7 +154,10 @@ def finish_round(
 
 
 def _still_applies(found: RuleFinding, live: RuleFinding, *, is_queued: bool) -> bool:
-    """Is it still a patch, once the other one is live? One of the same step only if somebody waits for it."""
+    """Return whether the finding is still a valid patch after the finding `live` has been adopted.
+
+    A finding for the same step survives only if it is queued for an experiment and edits other fields.
+    """
     if not findings_overlap(found, live):
         return True
     ours, theirs = ([each for each in one.edits if isinstance(each, SetField)] for one in (found, live))
@@ -157,7 +169,7 @@ def _still_applies(found: RuleFinding, live: RuleFinding, *, is_queued: bool) ->
 
 
 def findings_overlap(one: RuleFinding, other: RuleFinding) -> bool:
-    """Do they touch the same step, or both the workflow itself?"""
+    """Return whether both findings change the same step, or both change workflow-level fields."""
     return not _touched_steps(one).isdisjoint(_touched_steps(other))
 
 
@@ -166,7 +178,7 @@ def _touched_steps(found: RuleFinding) -> set[str]:
 
 
 def group_into_rounds(suggestions: Iterable[Suggestion]) -> tuple[tuple[int, ...], ...]:
-    """Each goes with the first ones that it does not meet."""
+    """Group suggestions into rounds. Each joins the first round with which it does not overlap."""
     rounds: list[list[Suggestion]] = []
     for each in suggestions:
         for others in rounds:
@@ -182,5 +194,5 @@ def group_into_rounds(suggestions: Iterable[Suggestion]) -> tuple[tuple[int, ...
 
 
 def with_idempotency_key(row: WorkflowSuggestions, key: str) -> WorkflowSuggestions:
-    """A repetition under this key changes nothing."""
+    """Return the row with the key recorded, so that a repeated request changes nothing."""
     return replace(row, keys=(*row.keys, key)[-_IDEMPOTENCY_KEYS_MAX:]) if key else row

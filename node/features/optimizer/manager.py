@@ -1,4 +1,7 @@
-"""What a node does for suggestions while it leads. With nothing to try it wakes once a minute, and asks no tables."""
+"""Schedules analyses and experiments while this node is the leader.
+
+While no experiment is running, the loop wakes once a minute, and waking needs no analytics query.
+"""
 
 from __future__ import annotations
 
@@ -27,21 +30,24 @@ log: Final = logging.getLogger(__name__)
 
 IDLE_INTERVAL_S: Final = 60.0
 DUE_CHECK_INTERVAL_S: Final = 300.0
-"""So often it is seen which workflows are due for their hourly look."""
+"""The interval between checks for workflows that are due for their hourly analysis."""
 looks_waiting_max: Final = 20
-"""Workflows of a tenant that wait for a look that somebody has asked for; they get it one by one. Then 429."""
+"""The most workflows of one tenant that may wait for a requested analysis.
+
+They are analyzed one at a time. Further requests get 429.
+"""
 _FINISHED_REQUESTS_MAX: Final = 1000
 
 
 class _AnalysisRequest(NamedTuple):
-    """A look that somebody has asked for. Its task gives why it has failed."""
+    """An analysis that a user requested. The task's result is the error, if the analysis failed."""
 
     at: float
     task: asyncio.Task[ThaiyyalError | None]
 
 
 class OptimizerManager:
-    """Owner of the looks and rounds under way on one coordinator."""
+    """Owns the running analyses and experiment rounds of one coordinator."""
 
     def __init__(
         self, leader: Coordinator, tables: AnalyticsQueryService, has_spare_cpu: Callable[[], Awaitable[bool]]
@@ -54,16 +60,15 @@ class OptimizerManager:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._busy: dict[str, asyncio.Future[None]] = {}
         self._requests: dict[str, _AnalysisRequest] = {}
-        self._changed: set[str] = set()  # `auto` has yet to see what that has found
-        self._analyzed_at: dict[
-            str, float
-        ] = {}  # hourly looks, and when: they may fail, or their rows be dropped
+        self._changed: set[str] = set()  # Workflows that auto mode has yet to check.
+        # The time of each hourly analysis. The state is not enough: an analysis may fail, or its row may be evicted.
+        self._analyzed_at: dict[str, float] = {}
         self._tenant_locks: dict[str, asyncio.Lock] = {}
         self._hourly: asyncio.Task[None] | None = None
         _MANAGERS[leader] = self
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Schedule analyses and advance experiments until cancelled."""
         leader, swept_at, due_at = self.leader, 0.0, 0.0
         while True:
             await leader.wait_leading()
@@ -81,25 +86,25 @@ class OptimizerManager:
             await until_beat(BEAT_S if table.with_experiment else IDLE_INTERVAL_S, unless=self._wake)
 
     async def close(self) -> None:
-        """Ends all that it has begun."""
+        """Cancel all tasks that the manager started, and wait for them."""
         _MANAGERS.pop(self.leader, None)
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def wake(self, key: str) -> None:
-        """Something has changed for this workflow."""
+        """Tell the loop that something has changed for the workflow."""
         self._changed.add(key)
         self._wake.set()
 
     async def wait_free(self, key: str) -> None:
-        """Until nothing else is done for this workflow; `claim` follows without an `await`."""
+        """Wait until the workflow is unclaimed. Call `claim` next, with no `await` in between."""
         while key in self._busy:
             await asyncio.shield(self._busy[key])
 
     @contextmanager
     def claim(self, key: str) -> Iterator[None]:
-        """One thing at a time is done for a workflow."""
+        """Reserve the workflow, so that only one operation runs on it at a time."""
         self._busy[key] = done = asyncio.get_running_loop().create_future()
         try:
             yield
@@ -108,7 +113,7 @@ class OptimizerManager:
             done.set_result(None)
 
     async def advance(self, key: str, *, may_start: bool = True) -> None:
-        """Its `auto`, and what it tries. Raises what the next time may not."""
+        """Advance the workflow's auto mode and its experiment. Errors that this raises may be transient."""
         await self.wait_free(key)
         with self.claim(key):
             had_experiment = suggestions_row(self.leader.state, key).trying is not None
@@ -118,7 +123,7 @@ class OptimizerManager:
                 self._wake.set()
 
     async def analyze_due(self) -> None:
-        """One workflow after the other, while there is a processor to spare."""
+        """Analyze the due workflows one at a time, while there is spare CPU."""
         now = self.leader.cluster_clock.now()
         self._analyzed_at = {
             key: at for key, at in self._analyzed_at.items() if now < at + analysis.ANALYSIS_INTERVAL_S
@@ -127,7 +132,7 @@ class OptimizerManager:
             if key in self._analyzed_at or suggestions_row(self.leader.state, key).looked_at > now:
                 continue
             if self._tenant_lock(key).locked():
-                continue  # other tenants do not wait for the looks that this one asks for
+                continue  # Other tenants must not wait for this tenant's requests.
             try:
                 await self._analyze(key, self._has_spare_cpu)
             except analysis.NoSpareCpu:
@@ -143,7 +148,10 @@ class OptimizerManager:
             self._analyzed_at[key] = now
 
     async def request_analysis(self, key: str, since: float, wait_s: float) -> bool:
-        """One that was asked for at that time or later. False: it is still under way. Raises why it has failed."""
+        """Start or join an analysis requested at or after `since`, and return whether it has finished.
+
+        Raises the error with which the analysis failed.
+        """
         request = self._requests.get(key)
         if request is None or (request.task.done() and request.at < since):
             tenant = name_of(key)[0]
@@ -187,7 +195,7 @@ class OptimizerManager:
                 and workflow is not None
                 and workflow.current.version != row.seen.version
             ):
-                await self.advance(key, may_start=False)  # its end is recorded first
+                await self.advance(key, may_start=False)  # Record the experiment's end first.
             await analysis.WorkflowAnalysis(self.leader, self.tables, self.counts, key, has_spare_cpu).run()
         self.wake(key)
 
@@ -199,10 +207,10 @@ class OptimizerManager:
         return task
 
     async def _guarded(self, work: Coroutine[Any, Any, None]) -> None:
-        """Advice must not end a node."""
+        """Run the work and log any error, because an optimizer failure must not stop the node."""
         try:
             await work
-        except ThaiyyalError as error:  # the next time, or the next leader, does it
+        except ThaiyyalError as error:  # The next pass or the next leader retries.
             log.debug(
                 "work for suggestions is put off",
                 extra={"event": "optimizing.put_off", "error": error.message},
@@ -215,7 +223,7 @@ _MANAGERS: Final[dict[Coordinator, OptimizerManager]] = {}
 
 
 def optimizer_of(leader: Coordinator) -> OptimizerManager:
-    """Raises Unavailable."""
+    """Return the leader's optimizer manager. Raises `Unavailable` if the node runs without analytics."""
     if leader not in _MANAGERS:
         raise Unavailable(
             "suggestions need the tables of analytics, and the node that leads runs without them"

@@ -1,4 +1,4 @@
-"""Of what a node has done while it led; `background.py` counts them."""
+"""Metrics for the optimizer's work while this node was the leader. `background.py` supplies the values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the members offer and cost, as far as rules need it: so that no patch asks for what none of them has."""
+"""Summarizes the capacity and price of the members, so that no patch requires what no node has."""
 
 from __future__ import annotations
 
@@ -15,22 +15,25 @@ if TYPE_CHECKING:
     from node.coordinator.state.state import State
 
 offers_max: Final = 200
-"""Different ones; of more, rules are told none."""
+"""The maximum number of distinct offers. Above it, the rules receive none."""
 
 
 class NodeOffer(Struct, frozen=True):
-    """Of a member that is up and takes work. `per_hour`: its price by part (`cpu`, `memory`, what is counted); empty
-    where no row of the price list fits."""
+    """The capacity and price of a member that is up and accepts tasks.
+
+    `per_hour` is the price for each resource: `cpu`, `memory` and counted resources. It is empty if no row of the price
+    list matches.
+    """
 
     labels: dict[str, str]
     slots: int
     queues: tuple[str, ...] | None = None  # None: every queue
     size: ResourceSize | None = None  # for steps with `resources`
     per_hour: dict[str, float] = {}
-    count: int = 1  # members that are alike
+    count: int = 1  # The number of identical members.
 
     def can_run(self, policy: StepPolicy) -> bool:
-        """Whether a step with this policy may run there."""
+        """Return whether a step with this policy may run on the member."""
         if self.queues is not None and (policy.queue or "default") not in self.queues:
             return False
         if not required_labels(policy.labels).items() <= self.labels.items():
@@ -47,7 +50,7 @@ class NodeOffer(Struct, frozen=True):
 
 
 def offers_of(state: State, now: float) -> tuple[NodeOffer, ...]:
-    """Members that are alike have one together."""
+    """Return one offer for each group of identical members."""
     from node.coordinator.state.cost.prices import PriceLookup, price_list_of
     from node.coordinator.state.cost.usage import DAY_S
 

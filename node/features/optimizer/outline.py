@@ -1,4 +1,4 @@
-"""A definition as rules see it: compiled without the user's code, and with what is in force for each step."""
+"""The rules' view of a definition: compiled without user code, with each step's effective policy."""
 
 from __future__ import annotations
 
@@ -24,28 +24,31 @@ _EFFECT_ORDER: Final = ("pure", "read", "write")
 
 @dataclass(frozen=True, slots=True)
 class OutlineStep:
-    """A step at its place. `policy` is that in force, with what its guards say."""
+    """A step with its position in the workflow. `policy` is the effective policy, including its guards."""
 
     id: str
     type: str
     effect: str  # pure | read | write | wait
-    data: Mapping[str, Any]  # as it is written
+    data: Mapping[str, Any]  # As written in the definition.
     policy: StepPolicy
-    python: str  # the name of the user's function; "": it is built in
-    loops: tuple[str, ...]  # around it, the outermost first; an approval is one for its reminders
-    guards: tuple[str, ...]  # behind it, at level 2
-    task_steps: tuple[str, ...]  # the steps of its task, itself among them
+    python: str  # The user's function name; empty for a built-in step.
+    # The enclosing loops, outermost first. An approval counts as a loop around its reminders.
+    loops: tuple[str, ...]
+    guards: tuple[str, ...]  # The guards that follow it, in language version 2.
+    task_steps: tuple[str, ...]  # All steps of its task, including this one.
     segment: SegmentPlan
 
     @property
     def is_caught(self) -> bool:
-        """Whether an error port or a guard takes its failure."""
+        """Whether an error port or a guard catches the step's failure."""
         return bool(self.segment.error_edges) and self.task_steps[-1] == self.id
 
 
 class WorkflowOutline:
-    """Raises LoadError. `control` is the plan that the cluster has stored for the version: it tells the effects of
-    Python steps. Without it they count as writes."""
+    """A definition that is compiled for analysis. Construction raises `LoadError`.
+
+    `control` is the version's stored plan, which gives the effects of Python steps. Without it, they count as writes.
+    """
 
     def __init__(self, payload: bytes, control: ControlPlan | None = None) -> None:
         self.payload = payload
@@ -59,7 +62,10 @@ class WorkflowOutline:
             self.plan = self._compile(payload, "write")
 
     def with_payload(self, payload: bytes) -> WorkflowOutline:
-        """Of a patched definition, or of another version, with the same Python steps. Raises LoadError."""
+        """Return the outline of a patched definition or another version, with the same Python steps.
+
+        Raises `LoadError`.
+        """
         found = WorkflowOutline.__new__(WorkflowOutline)
         found.payload, found._effects, found._packages = payload, self._effects, self._packages
         found.plan = self._compile(payload, "write")
@@ -67,12 +73,12 @@ class WorkflowOutline:
 
     @property
     def level(self) -> int:
-        """Of the language."""
+        """The language version."""
         return self.plan.level
 
     @cached_property
     def steps(self) -> dict[str, OutlineStep]:
-        """By id, in the order of execution."""
+        """The steps by ID, in execution order."""
         plan, found = self.plan, {}
         owners = {each.body: each for each in plan.segments if each.body is not None}
         guards_after: dict[str, list[str]] = {}
@@ -104,18 +110,18 @@ class WorkflowOutline:
         return {step.id: found[step.id] for step in plan.steps}
 
     def body_of(self, loop: str) -> list[OutlineStep]:
-        """With the steps of the loops in it."""
+        """Return the steps in a loop's body, including those of nested loops."""
         return [step for step in self.steps.values() if loop in step.loops]
 
     def guard_of(self, step: OutlineStep, type: str) -> OutlineStep | None:
-        """Its `retry`, `timeout` or `try_catch`."""
+        """Return the step's guard of this type (`retry`, `timeout` or `try_catch`), if it has one."""
         return next((self.steps[id] for id in step.guards if self.steps[id].type == type), None)
 
     def _compile(self, payload: bytes, default_effect: str) -> Plan:
         try:
             names = placeholder_step_types(parse_definition_json(payload)).keys() - LEVEL1.keys()
         except (ValueError, RecursionError, AttributeError):
-            names = set()  # the loader says what is wrong
+            names = set()  # The loader reports the error.
         registry = {
             name: placeholder_step_type(name, self._effects.get(name, default_effect)) for name in names
         }
@@ -133,7 +139,7 @@ class WorkflowOutline:
 
 
 def _effects_of(plan: Plan, control: ControlPlan | None) -> dict[str, str]:
-    """Of Python steps, by name: the strongest that a step of it has, whose policy does not say another."""
+    """Return the strongest effect of each Python function, ignoring steps whose policy sets the effect."""
     stored: dict[str, str] = {}
     if control is not None:
         for segment in control.segments:

@@ -1,4 +1,4 @@
-"""Edits are applied to the text of a definition. What they do not touch keeps its characters."""
+"""Applies edits to the text of a definition, and preserves the text that they do not touch."""
 
 from __future__ import annotations
 
@@ -12,22 +12,25 @@ from node.language.versions.fingerprint import definition_fingerprint
 from node.language.versions.layout import SourceNumber, format_json_like, parse_tree
 
 _NEW_STEP_OFFSET_Y: Final = 90
-"""A step that is added is drawn so far below its neighbour."""
+"""The distance on the canvas between an added step and the neighbour above it."""
 
 
 class PatchInvalid(ValueError):
-    """An edit does not fit the definition."""
+    """Raised when an edit does not apply to the definition."""
 
 
 def set_field(step: str, path: str, value: object) -> SetField:
-    """`path` has dots, as `policy.timeout_s`. None takes the field away; whole numbers get no fraction."""
+    """Return an edit that sets the field at a dotted path, such as `policy.timeout_s`.
+
+    None removes the field. Whole numbers are written as integers.
+    """
     if isinstance(value, float) and value.is_integer():
         value = int(value)
     return SetField(step, tuple(path.split(".")), "" if value is None else json.dumps(value))
 
 
 def apply_edits(payload: bytes, edits: Iterable[DefinitionEdit]) -> bytes:
-    """Raises PatchInvalid. Whether the result loads is not looked at."""
+    """Return the edited definition, without checking that it loads. Raises `PatchInvalid`."""
     try:
         text = payload.decode()
         tree = parse_tree(text)
@@ -46,7 +49,7 @@ def apply_edits(payload: bytes, edits: Iterable[DefinitionEdit]) -> bytes:
 
 
 def edited_steps(edits: Iterable[DefinitionEdit]) -> tuple[str, ...]:
-    """Those that they touch, each once."""
+    """Return the IDs of the steps that the edits touch, without duplicates."""
     found: list[str] = []
     for edit in edits:
         if isinstance(edit, AddEdge | DropEdge):
@@ -82,7 +85,7 @@ class _Document:
                 edges[:] = left
 
     def _key(self, parent: dict[str, Any], name: str) -> str:
-        """Level 1 reads keys in any letter case, and the last one counts."""
+        """Return the key as it is spelled in the object. Language version 1 ignores case, and the last match wins."""
         matches = [key for key in parent if fold_key(key) == fold_key(name)] if self._ignores_case else []
         return matches[-1] if matches else name
 
@@ -121,7 +124,7 @@ class _Document:
         if not isinstance(parent[key], dict):
             raise PatchInvalid(f"`{key}` is no object")
         self._set(parent[key], path[1:], value)
-        if key == "policy" and not parent[key]:  # an empty one still makes a task of its own
+        if key == "policy" and not parent[key]:  # Even an empty policy gives the step its own task.
             del parent[key]
 
     def _add_step(self, step: Any, beside: dict[str, Any]) -> None:
@@ -146,7 +149,7 @@ class _Document:
         edges = self._tree[self._key(self._tree, "edges")] = self._all("edges")
         edge = {"source": source, "target": target, **({"sourceHandle": port} if port else {})}
         ids = [self._get(each, "id") for each in edges]
-        if self._edges_have_ids:  # editors that give ids need them
+        if self._edges_have_ids:  # Editors that assign edge IDs require them.
             name = f"{source}-{target}"
             free = (name + f"-{number}" * (number > 1) for number in range(1, len(ids) + 2))
             edge = {"id": next(each for each in free if each not in ids), **edge}

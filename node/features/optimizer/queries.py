@@ -1,4 +1,4 @@
-"""What nodes ask the leader about suggestions. Rights are judged here, as they are for a release."""
+"""Leader queries and mutations for suggestions. Permissions are checked here, as for a release."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from node.features.optimizer.experiments.delegation import check_delegation, sto
 from node.features.optimizer.experiments.round_start import start_round, suggestions_in
 from node.features.optimizer.manager import optimizer_of
 from node.features.optimizer.rows import AutoMode, Experiment, tried_at_once_max
-from node.features.optimizer.simulation.queries import GetSimulationInputs  # noqa: F401 - it is looked for here
+from node.features.optimizer.simulation.queries import GetSimulationInputs  # noqa: F401 - discovered here
 from node.features.optimizer.state import get_open_suggestion, suggestions_row
 from node.features.optimizer.views import (
     ExperimentView,
@@ -46,12 +46,12 @@ if TYPE_CHECKING:
 
 METHOD: Final = "engine.optimizing"
 look_s_max: Final = 300.0
-"""So long a call waits for the look that it has asked for. Then it gets 503, and the look goes on."""
+"""The longest that a request waits for its analysis. It then gets 503, and the analysis continues."""
 _WAIT_S: Final = 5.0
 
 
 class GetSuggestions(Query[SuggestionsView], frozen=True, tag=1):
-    """Raises NotFound."""
+    """Returns the suggestions of a workflow. Raises `NotFound`."""
 
     method = METHOD
     asked_by = "any node"
@@ -63,7 +63,7 @@ class GetSuggestions(Query[SuggestionsView], frozen=True, tag=1):
 
 
 class SuggestionDetailView(Struct, frozen=True, array_like=True):
-    """`payload`: of `version`, which it is a patch of."""
+    """One suggestion, with the `payload` of the `version` that it patches."""
 
     version: int
     payload: Plain
@@ -71,7 +71,10 @@ class SuggestionDetailView(Struct, frozen=True, array_like=True):
 
 
 class GetSuggestion(Query[SuggestionDetailView], frozen=True, tag=2):
-    """Raises NotFound with what has become of it, Conflict where another version is live."""
+    """Returns one open suggestion.
+
+    Raises `NotFound`, with the outcome if it is closed, or `Conflict` if another version is live.
+    """
 
     method = METHOD
     asked_by = "any node"
@@ -91,8 +94,11 @@ class GetSuggestion(Query[SuggestionDetailView], frozen=True, tag=2):
 
 
 class AnalysisProgress(Struct, frozen=True, array_like=True):
-    """`view` None: it is under way; ask again with this `since`. `failure`: why the tables have not answered; as an
-    error, the node that asks would send it again and again."""
+    """The status of a requested analysis.
+
+    `view` is None while it is running; poll again with the same `since`. `failure` says why the analytics tables did
+    not respond. It is not raised as an error, because the calling node would keep retrying.
+    """
 
     since: float
     view: SuggestionsView | None
@@ -100,7 +106,7 @@ class AnalysisProgress(Struct, frozen=True, array_like=True):
 
 
 class AnalyzeWorkflow(Mutation[AnalysisProgress], frozen=True, tag=431):
-    """See `looked`. `since` 0: now."""
+    """Starts or polls an analysis for `analyze_and_wait`. A `since` of 0 means now."""
 
     asked_by = "any node"
     is_remembered = False
@@ -119,7 +125,10 @@ class AnalyzeWorkflow(Mutation[AnalysisProgress], frozen=True, tag=431):
 
 
 async def analyze_and_wait(call_leader: LeaderCaller, workflow_id: str) -> SuggestionsView:
-    """The rules look at once. Raises NotFound, Conflict, Overloaded, Unavailable."""
+    """Analyze the workflow now, and return its suggestions.
+
+    Raises `NotFound`, `Conflict`, `Overloaded` or `Unavailable`.
+    """
     since = 0.0
     for _ in range(int(look_s_max / _WAIT_S)):
         progress = await call_leader(AnalyzeWorkflow(workflow_id, since))
@@ -134,7 +143,7 @@ async def analyze_and_wait(call_leader: LeaderCaller, workflow_id: str) -> Sugge
 
 
 class ExperimentRequest(Struct, frozen=True, array_like=True):
-    """What somebody wants tried."""
+    """The suggestions that a user wants to try, and the release settings to use."""
 
     workflow_id: str
     numbers: tuple[int, ...]
@@ -143,8 +152,11 @@ class ExperimentRequest(Struct, frozen=True, array_like=True):
 
 
 class ExperimentPlanView(Struct, frozen=True, array_like=True):
-    """`rounds`: one release for each. `rate`: starts in a second. `takes_s`: all rounds at least; None: nothing starts
-    the workflow. `trying`: None for a dry run."""
+    """The plan of an experiment, with one release for each of its `rounds`.
+
+    `rate` is in starts per second. `takes_s` is the minimum duration of all rounds, or None if the workflow has no
+    traffic. `trying` is None for a dry run.
+    """
 
     id: str
     rounds: tuple[tuple[int, ...], ...]
@@ -157,7 +169,7 @@ class ExperimentPlanView(Struct, frozen=True, array_like=True):
 
 
 class PlanExperiment(Query[ExperimentPlanView], frozen=True, tag=3):
-    """Raises as TrySuggestions, but asks for nobody's agreement."""
+    """A dry run of `TrySuggestions`. It raises the same errors, but needs no four-eyes approval."""
 
     method = METHOD
     asked_by = "any node"
@@ -169,7 +181,10 @@ class PlanExperiment(Query[ExperimentPlanView], frozen=True, tag=3):
 
 
 class TrySuggestions(Mutation[ExperimentPlanView], frozen=True, tag=434):
-    """Raises NotFound, Conflict, RequestInvalid, Unavailable, and what a registration and a release do."""
+    """Starts an experiment.
+
+    Raises `NotFound`, `Conflict`, `RequestInvalid`, `Unavailable`, and the errors of a registration or a release.
+    """
 
     asked_by = "any node"
     wish: ExperimentRequest
@@ -195,7 +210,7 @@ class TrySuggestions(Mutation[ExperimentPlanView], frozen=True, tag=434):
             try:
                 await start_round(leader, key, command.trying, start_command=command)
             except (Conflict, Forbidden, RequestInvalid) as error:
-                # Whoever is told no has nothing begun behind their back.
+                # The caller gets an error, so the experiment must not start later in the background.
                 experiment = suggestions_row(leader.state, key).trying
                 if experiment is not None and not experiment.release:
                     with suppress(ThaiyyalError):
@@ -209,7 +224,7 @@ class TrySuggestions(Mutation[ExperimentPlanView], frozen=True, tag=434):
 
 
 class DeclineSuggestion(Mutation[SuggestionsView], frozen=True, tag=432):
-    """Raises NotFound, Conflict."""
+    """Declines a suggestion. Raises `NotFound` or `Conflict`."""
 
     asked_by = "any node"
     workflow_id: str
@@ -233,8 +248,11 @@ class DeclineSuggestion(Mutation[SuggestionsView], frozen=True, tag=432):
 
 
 class SwitchAutoMode(Mutation[SuggestionsView], frozen=True, tag=433):
-    """On only for somebody who may release by themselves; nobody has to agree to off. Raises NotFound, Conflict,
-    Forbidden."""
+    """Turns auto mode on or off.
+
+    Only a caller who may release without approval can turn it on. Turning it off never needs approval. Raises
+    `NotFound`, `Conflict` or `Forbidden`.
+    """
 
     asked_by = "any node"
     workflow_id: str
@@ -268,7 +286,10 @@ def _caller() -> Caller:
 def _check_permissions(
     leader: Coordinator, workflow_id: str, *, for_real: bool, signers: tuple[str, ...] | None = None
 ) -> None:
-    """Whoever may not is refused at once; others are asked to agree last, when nothing else stands in the way."""
+    """Check the caller's permissions. Four-eyes approval is required only if `for_real` is set.
+
+    This lets an unauthorized caller be rejected at once, while approval is requested only after all other checks pass.
+    """
     caller = current_caller()
     with acting_as(
         caller and replace(caller, signers=signers, agreed=caller.agreed if for_real else (DRY_RUN,))
@@ -293,7 +314,10 @@ def _refusals_as_errors() -> Iterator[None]:
 def _build_start_command(
     leader: Coordinator, request: ExperimentRequest, idempotency_key: str
 ) -> state.StartExperiment:
-    """Raises what `apply` would refuse it with, and more."""
+    """Build the command that starts the experiment, after validating the request.
+
+    The checks include all those that `apply` makes.
+    """
     key, now, numbers = (
         _key(leader, request.workflow_id),
         leader.cluster_clock.now(),
@@ -326,14 +350,14 @@ async def _plan(leader: Coordinator, command: state.StartExperiment) -> Experime
     with acting_as(None):
         rate = (await fetch_traffic(leader, optimizer_of(leader).tables, key)).value.rate
     with _refusals_as_errors():
-        command.check(leader.state)  # a look may have come between
+        command.check(leader.state)  # An analysis may have finished meanwhile.
     return _plan_at_rate(leader, key, experiment.rounds, experiment.terms, rate)
 
 
 def _plan_at_rate(
     leader: Coordinator, key: str, rounds: tuple[tuple[int, ...], ...], terms: ReleaseTerms, rate: float
 ) -> ExperimentPlanView:
-    """Times and warnings are of those that are still open."""
+    """Return the plan for a start rate. Durations and warnings cover only suggestions that are still open."""
     row = suggestions_row(leader.state, key)
     still_open = [found for each in rounds if (found := suggestions_in(row, each))]
     times = [planning.estimate_duration_s(each, terms, rate) for each in still_open]

@@ -1,5 +1,7 @@
-"""Suggestions, plans and what-ifs as JSON; `schemas.py` has their forms. What takes a definition apart is slow for a
-large one, and is called in a thread."""
+"""Renders suggestions, experiment plans and simulation results as the JSON that `schemas.py` describes.
+
+Parsing a large definition is slow, so the functions that do it are called in a thread.
+"""
 
 from __future__ import annotations
 
@@ -29,11 +31,11 @@ Json = dict[str, Any]
 _DAY_S: Final = 86_400
 _CACHE_ENTRIES_MAX: Final = 200
 _CHANGES_CACHE: Final[dict[tuple[bytes, tuple[DefinitionEdit, ...]], bytes]] = {}
-"""By the hash of a definition: a console asks every few seconds."""
+"""Rendered changes by definition hash and edits. They are cached because the console polls every few seconds."""
 
 
 def suggestions_object(view: SuggestionsView) -> Json:
-    """`Suggestions`."""
+    """Return the JSON for the "Suggestions" schema."""
     auto, digest = view.auto, sha256(view.payload).digest()
     return {
         "id": view.id,
@@ -60,7 +62,7 @@ def suggestions_object(view: SuggestionsView) -> Json:
 
 
 def suggestion_detail_object(id: str, view: SuggestionDetailView) -> Json:
-    """`SuggestionInFull`. Raises Conflict."""
+    """Return the JSON for the "SuggestionInFull" schema. Raises `Conflict`."""
     shown = _suggestion(view.suggestion, view.payload, sha256(view.payload).digest())
     return {
         "id": id,
@@ -72,7 +74,7 @@ def suggestion_detail_object(id: str, view: SuggestionDetailView) -> Json:
 
 
 def patched_definition(view: SuggestionDetailView) -> bytes:
-    """The definition with the change. Raises Conflict."""
+    """Return the definition with the suggestion applied. Raises `Conflict`."""
     try:
         return apply_edits(view.payload, view.suggestion.found.edits)
     except PatchInvalid as error:
@@ -108,7 +110,10 @@ def _suggestion(view: SuggestionView, payload: bytes, digest: bytes) -> Json:
 
 
 def _changes(payload: bytes, digest: bytes, edits: tuple[DefinitionEdit, ...]) -> bytes:
-    """None of one that does not fit any more: the others are still listed."""
+    """Return the changes that the edits make, as a JSON list.
+
+    The list is empty if the edits no longer apply, so that the other suggestions can still be listed.
+    """
     if (cached := _CHANGES_CACHE.get((digest, edits))) is not None:
         return cached
     changes = b"[]"
@@ -155,7 +160,7 @@ def _outcome(outcome: SuggestionOutcome) -> Json:
 
 
 def plan_object(view: ExperimentPlanView, *, is_started: bool) -> Json:
-    """`SuggestionsPlan`."""
+    """Return the JSON for the "SuggestionsPlan" schema."""
     per_day = view.rate * _DAY_S
     text = "nobody can say how long it takes: nothing starts the workflow"
     if view.takes_s is not None:
@@ -186,7 +191,7 @@ def _format_duration(seconds: float) -> str:
 
 
 def what_if_object(id: str, version: int, found: AnalyticsResult[SimulationResult]) -> Json:
-    """`WhatIf`."""
+    """Return the JSON for the "WhatIf" schema."""
     outcome = found.value
     return {
         "id": id,

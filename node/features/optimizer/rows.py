@@ -1,6 +1,7 @@
-"""What is kept of suggestions: one row for each workflow, and one for each tenant.
+"""The optimizer's replicated rows: one for each workflow, and one for each tenant.
 
-Field order is the format on disk. The bounds here decide inside `apply`: another number is another rule.
+Field order is the on-disk format. The limits here are used inside `apply`, so changing one changes the behaviour of the
+state machine.
 """
 
 from __future__ import annotations
@@ -20,40 +21,49 @@ from node.features.optimizer.suggestion import HISTORY_DAYS, PredictedImprovemen
 from node.tenants import name_of
 
 entries_of_workflow_max: Final = 50
-"""Suggestions, answers and outcomes of a workflow. Above, the oldest outcomes go, then the newest suggestions, then
-the oldest answers; ten outcomes and ten suggestions stay."""
+"""The most suggestions, decisions and outcomes that one workflow stores, in total.
+
+Above it, the oldest outcomes are dropped first, then the newest suggestions, then the oldest decisions. Ten outcomes
+and ten suggestions always remain.
+"""
 entries_max: Final = 10_000
-"""The same of the cluster. Above, the tenant with the most loses those of the workflow that was looked at longest ago;
-its answers go last."""
+"""The most suggestions, decisions and outcomes that the cluster stores, in total.
+
+Above it, the tenant with the most entries loses those of its least recently analyzed workflow. Decisions are dropped
+last.
+"""
 suggestion_bytes_max: Final = 32 * 1024
-"""Of one suggestion with its evidence. A larger one is a fault of its rule."""
+"""The maximum size of one suggestion with its evidence. A larger one counts as a fault of its rule."""
 suggested_bytes_of_workflow_max: Final = 256 * 1024
-"""Of the open suggestions of a workflow. Above, the newest are left out."""
+"""The maximum size of a workflow's open suggestions. Above it, the newest are dropped."""
 suggested_bytes_max: Final = 32 * 1024 * 1024
-"""The same of the cluster. Above, as with `entries_max`."""
+"""The maximum size of all open suggestions in the cluster. Eviction works as for `entries_max`."""
 tried_at_once_max: Final = 10
-"""Suggestions that one call tries, together or one after the other."""
+"""The most suggestions that one request may try, together or in sequence."""
 EXPERIMENT_TIMEOUT_S: Final = HISTORY_DAYS * 86_400.0
 TRACK_RECORD_S: Final = 90 * 86_400.0
-"""So long it counts that a promise was kept or not: a kind that is hidden gets another chance."""
-_TRACK_RECORD_LENGTH: Final = 20  # of each kind
+"""The time for which a result counts in a rule's track record, so that a hidden rule gets another chance."""
+_TRACK_RECORD_LENGTH: Final = 20  # Results for each rule.
 _ENTRIES_MIN: Final = 10
 
 KEPT: Final = "kept"
-BROKEN: Final = "broken"  # it brings less than half of what it promised
+BROKEN: Final = "broken"  # It delivered less than half of the predicted gain.
 WORSE: Final = "worse"
-CANARY_FAILED: Final = "turned_back"  # by the judge of releases
-ROLLED_BACK: Final = "rolled_back"  # by a person
+CANARY_FAILED: Final = "turned_back"  # Rolled back by canary analysis.
+ROLLED_BACK: Final = "rolled_back"  # Rolled back by a user.
 GAVE_UP: Final = "gave_up"
-UNPROVEN: Final = "unproven"  # a person has made it live before its promise was settled
-STOPPED: Final = "stopped"  # for a reason that says nothing of it: it is open again
+UNPROVEN: Final = "unproven"  # A user made it live before the prediction was verified.
+STOPPED: Final = "stopped"  # Stopped for an unrelated reason, and open again.
 DECLINED: Final = "declined"
 EXPERIMENT_OUTCOMES: Final = (KEPT, BROKEN, WORSE, CANARY_FAILED, ROLLED_BACK, GAVE_UP, UNPROVEN, STOPPED)
 
 
 class Suggestion(Struct, array_like=True, frozen=True):
-    """`number` stands for these edits, and is never given to others. `version`, `executions`: what its evidence is of.
-    `is_alone`: it was turned back together with others, and is tried by itself."""
+    """An open suggestion.
+
+    `number` identifies these edits and is never reused. The evidence comes from `executions` executions of `version`.
+    `is_alone` means that it was rolled back together with others, and must now be tried separately.
+    """
 
     number: int
     found: RuleFinding
@@ -64,8 +74,11 @@ class Suggestion(Struct, array_like=True, frozen=True):
 
 
 class SuggestionDecision(Struct, array_like=True, frozen=True):
-    """It is not suggested until its evidence has twice this `weight`. `was_live`: it is suggested all the same,
-    and only `auto` leaves it out: somebody may have taken the change back."""
+    """A past decision, which suppresses a finding until its evidence reaches twice this `weight`.
+
+    If `was_live` is set, the finding is still suggested. Only auto mode skips it, because a user may have reverted the
+    change.
+    """
 
     kind: str
     key: str
@@ -74,7 +87,7 @@ class SuggestionDecision(Struct, array_like=True, frozen=True):
 
 
 class ExperimentMeasurement(Struct, array_like=True, frozen=True):
-    """A measure of both versions over the same hours. The difference, new less old, is from `low` to `high`."""
+    """One metric of both versions over the same period. New minus old lies between `low` and `high`."""
 
     old: float
     new: float
@@ -85,7 +98,7 @@ class ExperimentMeasurement(Struct, array_like=True, frozen=True):
 
 
 class SuggestionResult(Struct, array_like=True, frozen=True):
-    """What has come of one suggestion: a word of those above, and a sentence."""
+    """The result for one suggestion: one of the outcome constants above, and an explanation."""
 
     number: int
     outcome: str
@@ -94,7 +107,10 @@ class SuggestionResult(Struct, array_like=True, frozen=True):
 
 
 class SuggestionOutcome(Struct, array_like=True, frozen=True):
-    """`version` 0: none has tried it. `by` "": the cluster itself."""
+    """A history entry for a suggestion that was tried or declined.
+
+    `version` is 0 if no version tried it. `by` is empty if the cluster decided.
+    """
 
     result: SuggestionResult
     kind: str
@@ -106,8 +122,11 @@ class SuggestionOutcome(Struct, array_like=True, frozen=True):
 
 
 class Experiment(Struct, array_like=True, frozen=True):
-    """What somebody wants tried, with whose rights. `rounds`: numbers for each release, the present one first.
-    `release`: its number; 0: it has not begun. `proven`: its promises were kept, and its last step is under way."""
+    """A set of suggestions that are being tried, with the permissions of `caller`.
+
+    `rounds` has the suggestion numbers for each release, the current one first. `release` is the current release's
+    number, or 0 before it starts. `proven` is set once the predictions are met and the last stage is running.
+    """
 
     rounds: tuple[tuple[int, ...], ...]
     terms: ReleaseTerms
@@ -123,20 +142,23 @@ class Experiment(Struct, array_like=True, frozen=True):
 
     @property
     def numbers(self) -> set[int]:
-        """Of all rounds."""
+        """The suggestion numbers of all rounds."""
         return {number for each in self.rounds for number in each}
 
 
 class AutoMode(Struct, array_like=True, frozen=True):
-    """It acts with the rights that this caller has at each moment."""
+    """Automatic optimization of a workflow. It always acts with the current permissions of `caller`."""
 
     caller: Caller
     since: float
 
 
 class AnalysisSummary(Struct, array_like=True, frozen=True):
-    """What a look has seen of a version. `used`: (day, attempts on it) of the workflow's last use. `rate`: starts by
-    `live` in a second."""
+    """The data that the last analysis of a version was based on.
+
+    `used` is the last day on which the workflow ran, and that day's attempt count. `rate` is the starts per second
+    through the `live` label.
+    """
 
     version: int = 0
     used: tuple[int, int] = (0, 0)
@@ -146,9 +168,11 @@ class AnalysisSummary(Struct, array_like=True, frozen=True):
 
 
 class WorkflowSuggestions(Struct, array_like=True, frozen=True):
-    """All of one workflow; it belongs to the tenant. `suggestions` are patches of `seen.version`, by their numbers;
-    answers and outcomes have the oldest first. `auto_ended`: why that has gone off by itself. `keys`: of the last
-    calls."""
+    """All optimizer state of one workflow. The row belongs to the tenant.
+
+    `suggestions` patch `seen.version`, and are sorted by number. `answers` (decisions) and `outcomes` are oldest first.
+    `auto_ended` says why auto mode was turned off automatically. `keys` holds recent idempotency keys.
+    """
 
     seen: AnalysisSummary = AnalysisSummary()
     looked_at: float = 0.0
@@ -163,26 +187,29 @@ class WorkflowSuggestions(Struct, array_like=True, frozen=True):
 
     @property
     def entries(self) -> int:
-        """See `entries_max`."""
+        """The number of entries that count towards `entries_max`."""
         return len(self.suggestions) + len(self.answers) + len(self.outcomes)
 
     @property
     def bytes(self) -> int:
-        """Of its suggestions; the texts of the rest are short."""
+        """The size of the suggestions. The other fields hold only short texts."""
         return sum(size_of(each.found) for each in self.suggestions)
 
     @property
     def in_experiment(self) -> set[int]:
-        """Those that are tried, or wait for it."""
+        """The numbers of the suggestions that are being tried, or are queued for it."""
         return set() if self.trying is None else self.trying.numbers
 
     def suggestion(self, number: int) -> Suggestion | None:
-        """None: it is not open."""
+        """Return the suggestion with this number, or None if it is not open."""
         return next((each for each in self.suggestions if each.number == number), None)
 
 
 def size_of(finding: RuleFinding) -> int:
-    """About its bytes, by named fields: replicas of two releases have to agree."""
+    """Return the approximate size of a finding in bytes.
+
+    The fields are listed explicitly, because replicas on different releases must compute the same size.
+    """
     evidence = finding.evidence
     texts = [
         finding.kind,
@@ -194,12 +221,13 @@ def size_of(finding: RuleFinding) -> int:
     ]
     texts += [*finding.steps, *finding.assumes, *finding.could_differ, *finding.costs]
     texts += [evidence.text, evidence.sql, evidence.rows, *evidence.columns]
-    texts += ["".join(part) for edit in finding.edits for part in astuple(edit)]  # a text, or a path
+    # Each part is a string or a path.
+    texts += ["".join(part) for edit in finding.edits for part in astuple(edit)]
     return sum(len(text.encode(errors="replace")) + 4 for text in texts)
 
 
 def trim_to_limits(row: WorkflowSuggestions) -> WorkflowSuggestions:
-    """Within the bounds of a workflow."""
+    """Return the row, reduced to the per-workflow limits."""
     outcomes, answers, suggestions = row.outcomes, row.answers, list(row.suggestions)
     outcomes = outcomes[-max(_ENTRIES_MIN, entries_of_workflow_max - len(answers) - len(suggestions)) :]
     capacity, size = max(_ENTRIES_MIN, entries_of_workflow_max - len(answers) - len(outcomes)), row.bytes
@@ -213,7 +241,10 @@ def trim_to_limits(row: WorkflowSuggestions) -> WorkflowSuggestions:
 
 
 class SuggestionRows(Rows[str, WorkflowSuggestions]):
-    """By `tenants.key_of`. `trying`, `autos`: the keys of those that have such a thing."""
+    """The optimizer rows of all workflows, keyed by `tenants.key_of`.
+
+    `with_experiment` and `with_auto_mode` are indexes that hold the keys of the matching rows.
+    """
 
     __slots__ = ("_bytes", "_entries", "with_auto_mode", "with_experiment")
 
@@ -221,7 +252,7 @@ class SuggestionRows(Rows[str, WorkflowSuggestions]):
         super().__init__()
         self.with_experiment: set[str] = set()
         self.with_auto_mode: set[str] = set()
-        self._entries: Counter[str] = Counter()  # by tenant, as the next
+        self._entries: Counter[str] = Counter()  # Both counters are keyed by tenant.
         self._bytes: Counter[str] = Counter()
 
     def __setitem__(self, key: str, row: WorkflowSuggestions) -> None:
@@ -246,20 +277,20 @@ class SuggestionRows(Rows[str, WorkflowSuggestions]):
             self.with_auto_mode.discard(key)
 
     def load(self, rows: Iterable[tuple[str, WorkflowSuggestions]]) -> None:
-        """See Rows."""
+        """Load stored rows, and rebuild the indexes."""
         for key, row in rows:
             self[key] = row
         self.changed = {}
 
     def put(self, key: str, row: WorkflowSuggestions) -> None:
-        """Within all bounds."""
+        """Store a row, and enforce the per-workflow and cluster-wide limits."""
         self[key] = trim_to_limits(row)
         for sums, limit in ((self._entries, entries_max), (self._bytes, suggested_bytes_max)):
             while sums.total() > limit and self._evict(max(sums, key=lambda each: (sums[each], each))):
                 pass
 
     def _evict(self, tenant: str) -> bool:
-        """False: all that it has is being tried."""
+        """Drop some of the tenant's entries. Return False if all that remain are in experiments."""
         own = [(row.looked_at, key, row) for key, row in self.items() if name_of(key)[0] == tenant]
         own.sort(key=lambda each: each[:2])
         for _, key, row in own:
@@ -274,11 +305,11 @@ class SuggestionRows(Rows[str, WorkflowSuggestions]):
         return False
 
     def workflow_deleted(self, key: str) -> None:
-        """See Rows."""
+        """Drop the row of a deleted workflow."""
         self.drop(key)
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that the indexes match the rows, and that each row is consistent."""
         assert self.with_experiment == {key for key, row in self.items() if row.trying is not None}
         assert self.with_auto_mode == {key for key, row in self.items() if row.auto is not None}
         assert self._entries.total() == sum(row.entries for row in self.values())
@@ -290,21 +321,21 @@ class SuggestionRows(Rows[str, WorkflowSuggestions]):
 
 
 class RuleTrackRecord(Struct, array_like=True, frozen=True):
-    """The last promises of each kind, as (when, was it kept), oldest first; it belongs to the tenant."""
+    """A tenant's recent results for each rule, as (time, whether the prediction was met), oldest first."""
 
     kinds: dict[str, tuple[tuple[float, bool], ...]] = {}
 
     def with_result(self, kind: str, now: float, *, is_met: bool) -> RuleTrackRecord:
-        """One more is settled."""
+        """Return the track record with one more result."""
         return RuleTrackRecord(
             self.kinds | {kind: (*self.kinds.get(kind, ()), (now, is_met))[-_TRACK_RECORD_LENGTH:]}
         )
 
     def counts(self, kind: str, now: float) -> tuple[int, int]:
-        """(kept, tried)"""
+        """Return how many recent predictions of the rule were met, and how many were tested."""
         counted = [is_met for at, is_met in self.kinds.get(kind, ()) if at > now - TRACK_RECORD_S]
         return sum(counted), len(counted)
 
     def hides(self, kind: str, now: float) -> bool:
-        """Are surely fewer than half of its promises kept?"""
+        """Return whether, with statistical confidence, fewer than half of the rule's predictions are met."""
         return wilson(*self.counts(kind, now))[1] < 0.5

@@ -1,4 +1,4 @@
-"""One rule is run, and what it gives is checked before anybody sees it."""
+"""Runs one optimizer rule, and validates its findings before they are shown."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from node.language.versions.fingerprint import definition_fingerprint
 
 found_by_rule_max: Final = 20
 attempts_looked_at_max: Final = 1_000_000
-"""Of a workflow that has more in the period, the newest."""
+"""The most attempts that a rule analyzes. If the period has more, the newest are used."""
 
 _SYSTEM_ERRORS: Final = (
     MemoryError,
@@ -32,20 +32,20 @@ _SYSTEM_ERRORS: Final = (
     duckdb.InvalidInputException,
     duckdb.FatalException,
 )
-"""No faults of a rule: whoever runs the process knows what to do, as about a damaged file."""
+"""Errors that are not a rule's fault, such as a damaged file. The owner of the process handles them."""
 
 
 class _DeadlineExceeded(BaseException):
-    """It passes through a rule, whatever that catches."""
+    """Stops a rule that is out of time. It is a `BaseException`, so that rules do not catch it."""
 
 
 class _TablesWithDeadline:
-    """Tables that begin no query after the time is over."""
+    """Wraps the analytics tables, and refuses to start a query after the deadline."""
 
     def __init__(self, tables: AnalyticsTables, clock: Callable[[], float]) -> None:
         self.now = tables.now
         self._tables, self._clock = tables, clock
-        self._deadline = clock() + rule_s_max * 0.7  # the query under way has the rest
+        self._deadline = clock() + rule_s_max * 0.7  # The rest is for the running query.
 
     def rows(self, sql: str, *values: object) -> list[tuple[object, ...]]:
         self.check()
@@ -59,7 +59,7 @@ class _TablesWithDeadline:
 def run_rule(
     tables: AnalyticsTables, query: FindSuggestions, clock: Callable[[], float] = time.monotonic
 ) -> RuleResult:
-    """Raises Unavailable for a kind of a later release."""
+    """Run the rule that the query names. Raises `Unavailable` if only a later release has that rule."""
     if query.kind not in rules.KINDS:
         raise Unavailable(f"this node has no rule {query.kind[:80]!r}; upgrade it")
     find: Callable[[RuleContext], Iterator[RuleFinding]] = import_module(
@@ -72,7 +72,8 @@ def run_rule(
         outline = WorkflowOutline(query.payload, query.control)
         apply_edits(query.payload, ())
     except (LoadError, PatchInvalid):
-        return RuleResult()  # stored by an earlier release, or with a key twice: no version can be made of it
+        # The definition cannot be patched: an earlier release stored it, or it has a duplicate key.
+        return RuleResult()
     others = {number: each for number, each in query.others.items() if number != query.version}
     context = RuleContext(
         timed, query.kind, query.workflow, query.version, outline, query.since, query.until, others,
@@ -96,7 +97,7 @@ def run_rule(
 
 
 def rejection_reason(outline: WorkflowOutline, finding: RuleFinding) -> str:
-    """Why it may not be shown; "" if it may."""
+    """Return why the finding must not be shown, or an empty string if it is valid."""
     try:
         payload = apply_edits(outline.payload, finding.edits)
         after = outline.with_payload(payload).plan.definition

@@ -1,9 +1,12 @@
-"""Which edits `auto` may take: those that cannot change a result. The definition alone decides, and where it leaves a
-doubt, a person does.
+"""Decides which edits auto mode may apply: only those that cannot change a result.
 
-A result is how an execution ends, its output, and its writes in their order. Which of two failures that happen side by
-side is named is none: that is a race before and after. What is left to the evidence is that nothing will complete later
-than the timeout, nothing be cured by an attempt that is taken away, and no service refuse the load.
+The decision uses only the definition. If that leaves any doubt, a person must decide.
+
+A result is an execution's final status, its output, and its writes in their order. Which of two concurrent failures is
+reported is not part of it, because that is a race with or without the edit.
+
+Three things rest on the evidence alone: no attempt would complete after the new timeout, no removed retry would have
+succeeded, and no service will reject the load.
 """
 
 from __future__ import annotations
@@ -30,7 +33,10 @@ _EXTERNAL_INPUT_TYPES: Final = frozenset({"wait_signal", "approval"})
 def manual_review_reason(
     outline: WorkflowOutline, edits: Sequence[DefinitionEdit], *, is_called: bool = False
 ) -> str:
-    """Why, as a clause; "" where `auto` may take them. `is_called`: another workflow starts this one."""
+    """Return a clause that says why a person must review the edits, or "" if auto mode may apply them.
+
+    `is_called` means that another workflow starts this one.
+    """
     return next(_reasons(outline, edits, is_called=is_called), "")
 
 
@@ -120,7 +126,10 @@ def _step_risks(outline: WorkflowOutline, old: OutlineStep, new: OutlineStep) ->
 
 
 def _failure_risks(step: OutlineStep) -> Iterator[str]:
-    """Of a step that is edited, or runs under another load, and of the loops around it."""
+    """Yield the risks in the failure handling of a step.
+
+    This applies to edited steps, their enclosing loops, and steps whose load changes.
+    """
     if step.segment.error_edges or step.guards:
         yield f"a failure of `{step.id}` is caught, and would choose another way"
     if step.policy.on_exhausted != "fail":
@@ -186,7 +195,7 @@ def _concurrency_risks(
 
 
 def _load_risks(outline: WorkflowOutline, steps: Sequence[OutlineStep]) -> Iterator[str]:
-    """More or fewer of these run at once."""
+    """Yield the risks of running more or fewer of these steps concurrently."""
     for step in steps:
         if _writes(step):
             yield f"`{step.id}` writes, and would do so in another order"
@@ -201,7 +210,10 @@ def _load_risks(outline: WorkflowOutline, steps: Sequence[OutlineStep]) -> Itera
 
 
 def _timing_risks(outline: WorkflowOutline, step: OutlineStep) -> Iterator[str]:
-    """It ends sooner or later than it did, well or not, and a failure stops all that runs beside it."""
+    """Yield the risks of the step completing or failing at a different time.
+
+    The time of a failure matters because it stops all concurrent steps.
+    """
     if step.loops:
         for each in outline.body_of(step.loops[0]):
             if _writes(each) or each.type in _EXTERNAL_INPUT_TYPES:
@@ -226,7 +238,7 @@ def _timing_risks(outline: WorkflowOutline, step: OutlineStep) -> Iterator[str]:
 
 
 def _reachable_segments(outline: WorkflowOutline, start: int, *, upstream: bool) -> set[int]:
-    """The segments that have to end before this one, or that wait for it; with itself."""
+    """Return the segment and all segments that are upstream, or downstream, of it."""
     plan, seen, stack = outline.plan, {start}, [start]
     while stack:
         segment = plan.segments[stack.pop()]
@@ -239,7 +251,7 @@ def _reachable_segments(outline: WorkflowOutline, start: int, *, upstream: bool)
 
 
 def _writes(step: OutlineStep) -> bool:
-    """Or has another execution do so, or asks people."""
+    """Return whether the step has side effects. Child workflows and approvals count as side effects."""
     if step.effect == "wait":
         return step.type in ("sub_workflow", "approval") or (
             step.type == "cache" and step.data.get("cache_op") != "get"

@@ -1,4 +1,4 @@
-"""What the routes answer, as the OpenAPI document has it."""
+"""OpenAPI schemas of the optimizer's responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whether this node has a processor to spare, for work that nobody waits for."""
+"""Checks whether this node has spare CPU for background work."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from node.worker.resource_limits.machine import (
 )
 
 SPARE_CPUS_MIN: Final = 0.5
-"""Of a processor, that nobody has used."""
+"""The idle fraction of one CPU that background work requires."""
 _SAMPLE_INTERVAL_S: Final = 0.25
 
 
 class CpuSample(NamedTuple):
-    """Seconds so far: that the processors of this process were idle, and that its control group has used."""
+    """Cumulative seconds: the idle time of this process's CPUs, and the CPU time of its cgroup."""
 
     at: float
     idle_s: float
@@ -30,13 +30,16 @@ class CpuSample(NamedTuple):
 
 
 def spare_between(one: CpuSample, other: CpuSample, quota: float) -> float:
-    """In processors: a container may be at its quota on an idle machine."""
+    """Return the number of spare CPUs between two samples.
+
+    The quota matters because a container may be at its limit on an idle machine.
+    """
     passed_s = max(other.at - one.at, 1e-3)
     return min((other.idle_s - one.idle_s) / passed_s, quota - (other.used_s - one.used_s) / passed_s)
 
 
 async def cpu_is_available() -> bool:
-    """Watches for a moment."""
+    """Sample the CPU usage briefly, and return whether there is spare capacity."""
     if (first := await asyncio.to_thread(_sample)) is None:
         return os.getloadavg()[0] <= (os.cpu_count() or 1) - SPARE_CPUS_MIN
     await asyncio.sleep(_SAMPLE_INTERVAL_S)
@@ -46,14 +49,15 @@ async def cpu_is_available() -> bool:
 
 
 def _sample() -> CpuSample | None:
-    """None: this is not Linux."""
+    """Return the current CPU counters, or None on systems other than Linux."""
     lines = [
         line.split() for line in read_text_or_empty(Path("/proc/stat")).splitlines() if line.startswith("cpu")
     ]
     if not lines:
         return None
     own = {f"cpu{each}" for each in os.sched_getaffinity(0)}
-    # Idle is what is not known to be busy: some sandboxes count nothing, or number the processors otherwise.
+    # All time that is not reported as busy counts as idle, because some sandboxes report nothing or number the CPUs
+    # differently.
     busy = sum(int(each) for line in lines if line[0] in own for each in (*line[1:4], *line[6:9]))
     now = clocks.awake()
     return CpuSample(now, len(own) * now - busy / os.sysconf("SC_CLK_TCK"), _cgroup_used_s())

@@ -1,5 +1,8 @@
-"""What changes the rows of suggestions (rows.py). A release that tries some begins and ends in one command with its
-row, or is found ended by whoever leads: no leader has to remember anything."""
+"""Commands that change the optimizer's rows, which are defined in `rows.py`.
+
+An experiment's release starts and ends in the same command that updates its row. If it ends in another way, the current
+leader detects that from the state. No leader has to remember anything.
+"""
 
 from __future__ import annotations
 
@@ -39,27 +42,27 @@ TRACK_RECORDS: Final = Table(
 )
 
 _PREDICTION_MET: Final = {rows.KEPT: True, rows.BROKEN: False, rows.WORSE: False, rows.CANARY_FAILED: False}
-"""Outcomes that say whether a promise was kept."""
+"""The outcomes that count in a rule's track record, and whether each means that the prediction was met."""
 
 
 def suggestions_row(state: State, key: str) -> WorkflowSuggestions:
-    """An empty one where there is none."""
+    """Return the workflow's row, or an empty row if it has none."""
     return SUGGESTIONS.of(state).get(key) or WorkflowSuggestions()
 
 
 def track_record_of(state: State, key: str) -> RuleTrackRecord:
-    """Of this workflow's tenant."""
+    """Return the track record of the workflow's tenant."""
     return TRACK_RECORDS.of(state).get(name_of(key)[0]) or RuleTrackRecord()
 
 
 def experiment_release(workflow: StoredWorkflow, experiment: Experiment) -> CanaryRelease | None:
-    """That of the present round, while it is under way."""
+    """Return the release of the experiment's current round, or None if it is not running."""
     release = workflow.running
     return release if release is not None and release.number == experiment.release else None
 
 
 def get_open_suggestion(state: State, key: str, number: int) -> Suggestion:
-    """Raises Refusal, with what has become of it."""
+    """Return an open suggestion, or raise a `Refusal` that says what happened to it."""
     row, id, live = suggestions_row(state, key), name_of(key)[1], _registered(state, key).current.version
     hint = f"`thaiyyal-node optimize {id}` lists the open ones"
     if (found := row.suggestion(number)) is None:
@@ -88,7 +91,7 @@ def _format_numbers(numbers: tuple[int, ...]) -> str:
 
 
 class RecordAnalysis(InternalCommand, frozen=True, tag=431):
-    """The rules have looked. `unseen`: see `life.looked`."""
+    """Stores the findings of an analysis. `unseen` lists the rules that did not finish."""
 
     feature_level = OPTIMIZING_LEVEL
     workflow: str
@@ -98,7 +101,8 @@ class RecordAnalysis(InternalCommand, frozen=True, tag=431):
 
     def apply(self, context: ApplyContext) -> None:
         row = suggestions_row(context.state, self.workflow)
-        # What is tried is left as it is by a look, and so must not pass for a patch of another version.
+        # An analysis leaves the suggestions of an experiment unchanged, so they must not be mistaken for patches of
+        # another version.
         is_unsettled = row.trying is not None and row.seen.version != self.seen.version
         if is_unsettled or _registered(context.state, self.workflow).current.version != self.seen.version:
             raise Refusal("conflict", "another version has become live while the rules looked: look again")
@@ -109,7 +113,7 @@ class RecordAnalysis(InternalCommand, frozen=True, tag=431):
 
 
 class _UserCommand(Command, frozen=True):
-    """Of a person. A repetition under its `key` changes nothing."""
+    """Base class of the commands that users request. Repeating one with the same `key` changes nothing."""
 
     feature_level = OPTIMIZING_LEVEL
     workflow: str
@@ -124,21 +128,21 @@ class _UserCommand(Command, frozen=True):
             )
 
     def check(self, state: State) -> None:
-        """Raises Refusal."""
+        """Raise `Refusal` if the command cannot be applied."""
         raise NotImplementedError
 
     def updated_row(self, row: WorkflowSuggestions, now: float) -> WorkflowSuggestions:
-        """After `check`."""
+        """Return the row with the command applied. `check` has already passed."""
         raise NotImplementedError
 
     @property
     def id(self) -> str:
-        """Without its tenant."""
+        """The workflow ID, without the tenant."""
         return name_of(self.workflow)[1]
 
 
 class RecordDecline(_UserCommand, frozen=True, tag=432):
-    """It comes back when its evidence has doubled. One that waits to be tried does that no more."""
+    """Declines a suggestion until its evidence has doubled, and removes it from any queued round."""
 
     number: int
     by: str
@@ -165,7 +169,7 @@ class RecordDecline(_UserCommand, frozen=True, tag=432):
 
 
 def applied_from_folder_message(workflow_id: str) -> str:
-    """Why `auto` is not for a workflow that was applied from a folder."""
+    """Return the explanation of why a workflow that is applied from a folder cannot use auto mode."""
     return (
         f"{workflow_id} is applied from a folder, whose file would no longer be what runs: "
         f"`thaiyyal-node optimize show {workflow_id} NUMBER --patch` gives a change for a commit"
@@ -173,7 +177,7 @@ def applied_from_folder_message(workflow_id: str) -> str:
 
 
 class SetAutoMode(_UserCommand, frozen=True, tag=433):
-    """`auto` None: off. `why`: it has gone off by itself."""
+    """Turns auto mode on, or off if `auto` is None. `why` is set if it was turned off automatically."""
 
     auto: AutoMode | None
     why: str = ""
@@ -190,7 +194,7 @@ class SetAutoMode(_UserCommand, frozen=True, tag=433):
 
 
 class StartExperiment(_UserCommand, frozen=True, tag=434):
-    """From here on whoever leads sees to it that they are tried."""
+    """Records an experiment. From then on, the current leader is responsible for running it."""
 
     trying: Experiment
 
@@ -216,7 +220,7 @@ class StartExperiment(_UserCommand, frozen=True, tag=434):
 
 
 class StartExperimentRound(BeginRelease, frozen=True, tag=435):
-    """The release of the present round, whose version has these suggestions."""
+    """Starts the release of the current round, whose version contains the suggestions in `numbers`."""
 
     feature_level = OPTIMIZING_LEVEL
     numbers: tuple[int, ...]
@@ -245,12 +249,15 @@ class StartExperimentRound(BeginRelease, frozen=True, tag=435):
         return workflow
 
     def audit_description(self) -> AuditDescription:
-        """As any release."""
+        """Return the same audit description as for any other release."""
         return BeginRelease.audit_description(self)
 
 
 class PassExperimentStage(InternalCommand, frozen=True, tag=436):
-    """The tables let a release leave this step. `proven`: where all starts follow."""
+    """Lets a release advance past a stage, based on the analytics data.
+
+    `proven` is set if the next stage sends all starts to the new version.
+    """
 
     feature_level = OPTIMIZING_LEVEL
     workflow: str
@@ -274,8 +281,12 @@ class PassExperimentStage(InternalCommand, frozen=True, tag=436):
 
 
 class EndExperimentRound(Command, frozen=True, tag=437):
-    """Each suggestion of the present round has its outcome. `action`: how a release that is still under way ends; "":
-    it has ended, or never began. `goes_on`: with those that wait. `alone`: nobody knows which of them is to blame."""
+    """Records the outcome of every suggestion in the current round.
+
+    - `action`: how to end the running release. It is empty if the release has ended or never started.
+    - `goes_on`: whether to continue with the queued rounds.
+    - `alone`: it is unknown which suggestion is at fault, so each must be tried separately.
+    """
 
     feature_level = OPTIMIZING_LEVEL
     workflow: str

@@ -1,4 +1,4 @@
-"""A suggestion is a patch of a definition, with a promise and its evidence. Every kind has this one form."""
+"""The common form of all suggestions: a patch of a definition, a predicted improvement, and evidence."""
 
 from __future__ import annotations
 
@@ -7,15 +7,18 @@ from typing import Final, Literal
 from msgspec import Struct
 
 HISTORY_DAYS: Final = 14
-"""Rules look back so far, and a trial gives up after so long."""
+"""The days of history that rules analyze. An experiment also gives up after this many days."""
 
 OptimizerMetric = Literal["p95_s", "p99_s", "mean_s", "attempts", "calls", "cpu_s", "memory_gib_s", "failed"]
-"""Of executions, and less is better: two quantiles of their duration, and means for each execution."""
+"""A metric of executions, where lower is better: a duration quantile, or a mean per execution."""
 
 
 class SetField(Struct, frozen=True, array_like=True, tag="set"):
-    """`path` is below the step, as ("policy", "timeout_s"); without a step, below the workflow. `value` is JSON, and
-    empty takes the field away."""
+    """Sets or removes a field.
+
+    `path`, such as ("policy", "timeout_s"), is relative to the step, or to the workflow if `step` is empty. `value` is
+    JSON; an empty string removes the field.
+    """
 
     step: str
     path: tuple[str, ...]
@@ -23,20 +26,20 @@ class SetField(Struct, frozen=True, array_like=True, tag="set"):
 
 
 class AddStep(Struct, frozen=True, array_like=True, tag="add_step"):
-    """`value` is the step as JSON. It is drawn near the step `beside`."""
+    """Adds the step whose JSON is `value`. On the canvas, it is placed near the step `beside`."""
 
     value: str
     beside: str
 
 
 class DropStep(Struct, frozen=True, array_like=True, tag="drop_step"):
-    """Its edges go with it."""
+    """Removes a step and its edges."""
 
     step: str
 
 
 class AddEdge(Struct, frozen=True, array_like=True, tag="add_edge"):
-    """`port` is of the source; empty for the unnamed one."""
+    """Adds an edge. `port` is the source's port, and is empty for the default port."""
 
     source: str
     target: str
@@ -44,7 +47,7 @@ class AddEdge(Struct, frozen=True, array_like=True, tag="add_edge"):
 
 
 class DropEdge(Struct, frozen=True, array_like=True, tag="drop_edge"):
-    """See AddEdge."""
+    """Removes an edge. The fields are those of `AddEdge`."""
 
     source: str
     target: str
@@ -55,8 +58,11 @@ DefinitionEdit = SetField | AddStep | DropStep | AddEdge | DropEdge
 
 
 class PredictedImprovement(Struct, frozen=True, array_like=True):
-    """The measure was `before`, and will be between `low` and `high` in 90 of 100 cases. With a `step` it is that of
-    the step's attempts, summed for each execution. `share`: of executions that the change makes a difference to."""
+    """Predicts that a metric will go from `before` to between `low` and `high`, with 90% confidence.
+
+    If `step` is set, the metric covers that step's attempts, summed for each execution. `share` is the fraction of
+    executions that the change affects. The API calls this a promise.
+    """
 
     measure: OptimizerMetric
     step: str
@@ -68,8 +74,11 @@ class PredictedImprovement(Struct, frozen=True, array_like=True):
 
 
 class Evidence(Struct, frozen=True, array_like=True):
-    """`sql` names its workflow, version and period itself: `analytics sql` gives `rows` for it, as JSON. `weight`
-    counts the cases that speak for the change: one that was declined comes back when this has doubled."""
+    """The data that supports a suggestion.
+
+    `sql` includes the workflow, version and period, so `analytics sql` reproduces `rows` (JSON). `weight` counts the
+    supporting cases. A declined suggestion returns when its weight has doubled.
+    """
 
     text: str
     sql: str
@@ -79,8 +88,11 @@ class Evidence(Struct, frozen=True, array_like=True):
 
 
 class RuleFinding(Struct, frozen=True, array_like=True):
-    """What a rule gives. `kind` and `key` together tell it from others, and stay when its figures or the version
-    change. `steps`: those that it touches. `needs_person`: why `auto` leaves it out; empty where it may take it."""
+    """A change that a rule proposes.
+
+    `kind` and `key` identify it, and stay the same when its figures or the version change. `steps` lists the steps that
+    it touches. `needs_person` says why auto mode skips it, and is empty if auto mode may apply it.
+    """
 
     kind: str
     key: str
@@ -91,6 +103,6 @@ class RuleFinding(Struct, frozen=True, array_like=True):
     evidence: Evidence
     needs_person: str
     assumes: tuple[str, ...] = ()
-    could_differ: tuple[str, ...] = ()  # in results
-    costs: tuple[str, ...] = ()  # to others: more calls, more memory
-    spends_more: bool = False  # a budget that is held speaks against it
+    could_differ: tuple[str, ...] = ()  # How results could change.
+    costs: tuple[str, ...] = ()  # Side effects, such as more calls or memory.
+    spends_more: bool = False  # If set, an exhausted budget blocks the change.

@@ -1,4 +1,4 @@
-"""What people are shown of a workflow's suggestions. Made of the state alone: no tables are asked."""
+"""Builds the user-facing views of a workflow's suggestions from the state, without analytics queries."""
 
 from __future__ import annotations
 
@@ -37,8 +37,11 @@ if TYPE_CHECKING:
 
 
 class SuggestionView(Struct, frozen=True, array_like=True):
-    """`state`: open, waiting or trying. `of_version`: that which its evidence is of; an earlier one where another
-    suggestion was kept since."""
+    """One suggestion, whose `state` is `open`, `waiting` or `trying`.
+
+    `of_version` is the version that the evidence comes from. It is an earlier version if another suggestion has been
+    adopted since.
+    """
 
     number: int
     state: str
@@ -48,8 +51,11 @@ class SuggestionView(Struct, frozen=True, array_like=True):
 
 
 class AutoModeView(Struct, frozen=True, array_like=True):
-    """`refused`: why it cannot be switched on. `note`: why it has gone off by itself, or does nothing for now.
-    `until` 0: it has no end."""
+    """The status of auto mode.
+
+    `refused` says why it cannot be turned on. `note` says why it was turned off automatically, or is idle for now.
+    `until` is 0 if it does not expire.
+    """
 
     on: bool
     by: str = ""
@@ -59,7 +65,11 @@ class AutoModeView(Struct, frozen=True, array_like=True):
 
 
 class ExperimentView(Struct, frozen=True, array_like=True):
-    """`new` 0: its release has not begun. `share`: of DRAWS. `by`: whose rights it has, also with `is_auto`."""
+    """The status of an experiment.
+
+    `new` is 0 until the release starts. `share` is out of `SHARE_SCALE`. `by` is the user whose permissions are used,
+    in auto mode too.
+    """
 
     numbers: tuple[int, ...]
     waiting: tuple[int, ...]
@@ -74,7 +84,7 @@ class ExperimentView(Struct, frozen=True, array_like=True):
 
 
 class RuleTrackRecordView(Struct, frozen=True, array_like=True):
-    """Of the tenant's last promises of this kind."""
+    """A summary of one rule's recent results in the tenant."""
 
     kind: str
     kept: int
@@ -83,8 +93,11 @@ class RuleTrackRecordView(Struct, frozen=True, array_like=True):
 
 
 class SuggestionsView(Struct, frozen=True, array_like=True):
-    """`payload`: of `version`, which the suggestions are patches of. `looked_at` 0: not at this version. `missing`: why
-    no look is possible; then it is not stale. `outcomes`: newest first."""
+    """The suggestions, experiment and history of one workflow.
+
+    `payload` is the definition of `version`, which the suggestions patch. `looked_at` is 0 if that version has not been
+    analyzed. `missing` says why no analysis is possible; `is_stale` is then false. `outcomes` is newest first.
+    """
 
     id: str
     version: int
@@ -102,7 +115,7 @@ class SuggestionsView(Struct, frozen=True, array_like=True):
 
 
 def suggestions_view(leader: Coordinator, key: str) -> SuggestionsView:
-    """Raises NotFound."""
+    """Return the view of a workflow's suggestions. Raises `NotFound`."""
     state, now, id = leader.state, leader.cluster_clock.now(), name_of(key)[1]
     live = find_registered(state, *name_of(key)).current
     row, record, missing = (
@@ -138,7 +151,7 @@ def suggestions_view(leader: Coordinator, key: str) -> SuggestionsView:
 
 
 def unavailable_reason(leader: Coordinator) -> str:
-    """What the cluster lacks for suggestions; "": nothing."""
+    """Return why the cluster cannot make suggestions, or an empty string if it can."""
     try:
         leader.check_level(OPTIMIZING_LEVEL)
         optimizer_of(leader)
@@ -155,7 +168,7 @@ def _has_duckdb() -> bool:
 
 
 def suggestion_view(row: WorkflowSuggestions, suggestion: Suggestion) -> SuggestionView:
-    """One of this book."""
+    """Return the view of one of the row's suggestions."""
     state = "open"
     if row.trying is not None and suggestion.number in row.in_experiment:
         state = "trying" if suggestion.number in row.trying.rounds[0] else "waiting"
@@ -163,7 +176,7 @@ def suggestion_view(row: WorkflowSuggestions, suggestion: Suggestion) -> Suggest
 
 
 def experiment_view(leader: Coordinator, key: str) -> ExperimentView | None:
-    """None: nothing is tried."""
+    """Return the view of the workflow's experiment, or None if it has none."""
     if (experiment := suggestions_row(leader.state, key).trying) is None:
         return None
     workflow = leader.state.workflows[key]

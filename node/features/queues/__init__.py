@@ -1,1 +1,4 @@
-"""Queues, circuit breakers, and how many workers are wanted."""
+"""Queues, circuit breakers, and the worker demand for autoscaling.
+
+Start with `api.py`. `queries.py` has its requests to the leader.
+"""

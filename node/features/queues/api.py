@@ -1,8 +1,8 @@
-"""What holds work back, or is short of workers: /v1/queues, /v1/breakers, /v1/autoscale.
+"""The routes of queues, circuit breakers and autoscaling: /v1/queues, /v1/breakers and /v1/autoscale.
 
-Whoever starts and ends workers (KEDA, `thaiyyal-node autoscale`, a script) asks for `workers_desired`; the other
-numbers of /v1/autoscale say where it comes from. It is computed anew from the load of this moment: whoever acts on it
-waits until a change lasts, as KEDA does by its stabilization window.
+An autoscaler (KEDA, `thaiyyal-node autoscale` or a script) reads `workers_desired`. The other numbers of /v1/autoscale
+show how it was derived. It reflects only the current load, so an autoscaler should wait until a change persists, as
+KEDA does with its stabilization window.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ queue_name_chars_max: Final = 200
 
 
 class ForceBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/breakers/{id}/force`. `auto`: the breaker decides by itself again."""
+    """The body of `POST /v1/breakers/{id}/force`. The state `auto` restores automatic operation."""
 
     state: ForcedState
     reason: ReasonText = ""
@@ -62,7 +62,7 @@ class ForceBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 @Route("GET /v1/queues", "listQueues", Permission.CLUSTER, {200: "Queues"}, problems=(503,))
 async def queues(call: Call) -> AnyReply:
-    """Queues with something in them, paused ones, and those that workers name."""
+    """List the queues that have tasks, are paused, or are named by a worker."""
     return _queues_reply(await call.call_leader(ListQueues()))
 
 
@@ -78,7 +78,7 @@ async def queues(call: Call) -> AnyReply:
     row="queues queue",
 )
 async def pause_queue(call: Call) -> AnyReply:
-    """Hand out nothing of a queue; what runs goes on."""
+    """Pause a queue, so that none of its tasks are dispatched. Running tasks continue."""
     fields = await call.read(OperationBody)
     name = _validated_queue_name(call.parameters["queue"])
     return _queues_reply(
@@ -98,7 +98,7 @@ async def pause_queue(call: Call) -> AnyReply:
     row="queues queue",
 )
 async def resume_queue(call: Call) -> AnyReply:
-    """Hand out what is in a paused queue again."""
+    """Resume dispatching the tasks of a paused queue."""
     fields = await call.read(OperationBody)
     name = _validated_queue_name(call.parameters["queue"])
     return _queues_reply(
@@ -108,7 +108,7 @@ async def resume_queue(call: Call) -> AnyReply:
 
 @Route("GET /v1/breakers", "listBreakers", Permission.READ, {200: "Breakers"}, problems=(503,))
 async def breakers(call: Call) -> AnyReply:
-    """Circuit breakers that are not closed, are forced, or have counted calls lately."""
+    """List the circuit breakers that are not closed, are forced, or have recent calls."""
     return _breakers_reply(await call.call_leader(ListBreakers()))
 
 
@@ -122,7 +122,7 @@ async def breakers(call: Call) -> AnyReply:
     row="breakers breaker",
 )
 async def force_breaker(call: Call) -> AnyReply:
-    """Keep a breaker open or closed, until it is auto again."""
+    """Force a circuit breaker open or closed until it is set back to `auto`."""
     fields = await call.read(ForceBody)
     views = await call.call_leader(
         ForceBreakerState(call.parameters["breaker"], fields.state, by=fields.by, reason=fields.reason)
@@ -131,7 +131,7 @@ async def force_breaker(call: Call) -> AnyReply:
 
 
 def _validated_queue_name(name: str) -> str:
-    """The name of a queue as a client gives it. Raises ApiError."""
+    """Return the queue name from a request. Raises `ApiError` if it is empty or too long."""
     if not 0 < len(name) <= queue_name_chars_max:
         text = f"a queue's name has 1 to {queue_name_chars_max} characters"
         raise ApiError("invalid_value", text, problems=[Problem(path="queue", message=text)])
@@ -186,9 +186,9 @@ def _queues_reply(views: list[QueueView]) -> Reply:
     problems=(400, 503),
 )
 async def autoscale(call: Call) -> AnyReply:
-    """How much work each queue has, and how many workers there should be for it; as KEDA's metrics-api reads it.
+    """Get the load and the desired number of workers for each queue, in a format for KEDA's metrics-api scaler.
 
-    `?queue=` has that queue in the answer whatever it does, so that a scaler finds its number.
+    `?queue=` includes that queue even if it is idle, so that a scaler always finds its value.
     """
     query = call.query()
     queue = query.get("queue")
@@ -211,7 +211,7 @@ async def autoscale(call: Call) -> AnyReply:
     problems=(400, 503),
 )
 async def work(call: Call) -> AnyReply:
-    """What runs and waits, by what it needs of a node, and what each node has: to choose among kinds of node."""
+    """Get running and waiting tasks by node requirements, and each node's capacity, to choose a node type."""
     call.query()
     found = await call.call_leader(GetPoolDemand())
     needs = [
@@ -239,7 +239,7 @@ def _amounts(size: ResourceSize | None) -> dict[str, int] | None:
 
 
 def demand_object(view: QueueDemand, slots_per_worker: int) -> dict[str, Any]:
-    """As JSON. `slots_per_worker`: of a worker to come; 0: as many as those have that are there."""
+    """Render a queue's demand. `slots_per_worker` is the size of a new worker; 0 means the current average."""
     worker_slots = slots_per_worker or (view.slots - view.slots_voters) / max(view.workers, 1) or 1.0
     return {
         "workers_desired": ScalingCapacity(worker_slots, view.slots_voters).number_for(view.load),

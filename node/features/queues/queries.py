@@ -1,4 +1,4 @@
-"""What is asked about queues and circuit breakers, and done to them."""
+"""The leader queries and mutations for queues, circuit breakers and autoscaling."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class ListQueues(Query[list[QueueView]], frozen=True):
-    """Queues with something in them, paused ones, and those that workers name."""
+    """Lists the queues that have tasks, are paused, or are named by a worker."""
 
     method = "engine.queues"
     asked_by = "any node"
@@ -35,7 +35,7 @@ class ListQueues(Query[list[QueueView]], frozen=True):
 
 
 class GetQueueDemand(Query[list[QueueDemand]], frozen=True):
-    """How much work there is for how many runners: all queues together (name ""), then each one, `queue` too."""
+    """Returns load and capacity: first the total (named ""), then each queue, always including `queue`."""
 
     method = "engine.demand"
     asked_by = "any node"
@@ -49,7 +49,7 @@ class GetQueueDemand(Query[list[QueueDemand]], frozen=True):
 
 
 class GetPoolDemand(Query[PoolDemand], frozen=True):
-    """What runs and waits, by what it needs of a node; and what each node has."""
+    """Returns the running and waiting tasks by their node requirements, and the capacity of each node."""
 
     method = "engine.work"
     asked_by = "any node"
@@ -65,7 +65,7 @@ def _check_demand_known(leader: Coordinator) -> None:
 
 
 class SetQueuePaused(Mutation[list[QueueView]], frozen=True, tag=31):
-    """Hand out nothing of a queue, or do again; what runs goes on. Conflict when it is not paused."""
+    """Pauses or resumes a queue. Running tasks continue. Resuming an unpaused queue raises `Conflict`."""
 
     asked_by = "any node"
     read_as = list[QueueViewInRegions]
@@ -86,7 +86,7 @@ class SetQueuePaused(Mutation[list[QueueView]], frozen=True, tag=31):
 
 
 class ListBreakers(Query[list[BreakerView]], frozen=True):
-    """Circuit breakers that are not closed, are forced, or have counted calls lately."""
+    """Lists the circuit breakers that are not closed, are forced, or have recent calls."""
 
     method = "engine.breakers"
     asked_by = "any node"
@@ -96,7 +96,7 @@ class ListBreakers(Query[list[BreakerView]], frozen=True):
 
 
 class ForceBreakerState(Mutation[list[BreakerView]], frozen=True, tag=60):
-    """Keep a breaker open or closed until it is `auto` again. NotFound when it is none of ListBreakers."""
+    """Forces a breaker open or closed until it is set to `auto`. Raises `NotFound` if `ListBreakers` omits it."""
 
     asked_by = "any node"
     id: str

@@ -1,1 +1,4 @@
-"""Regions: where the nodes stand, whether the loss of one is survived, drains and drills."""
+"""Regions: where the nodes are, whether the cluster survives the loss of one, drains and failover drills.
+
+Read `api.py` first. `overview/` builds the status report, and `drills/` runs drills.
+"""

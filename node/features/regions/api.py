@@ -1,4 +1,4 @@
-"""/v1/regions: where the nodes stand and what that survives; draining a region, and drills."""
+"""Routes for `/v1/regions`: the overview of regions, drains and failover drills."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ TAG_ABOUT: Final = "Where the nodes stand, drains and drills"
 
 
 class RegionDrainBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/regions/{name}/drain`; `on` false takes a drain back."""
+    """A request to drain a region. Set `on` to false to undrain it."""
 
     on: bool = True
 
 
 class DrillBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/regions/{name}/drill`: for so long its nodes are silent."""
+    """A request for a failover drill. `for_s` is how many seconds the region's nodes are isolated."""
 
     for_s: Annotated[float, Meta(ge=drill_s_min, le=drill_s_max)]
 
@@ -51,9 +51,9 @@ class DrillBody(Struct, frozen=True, forbid_unknown_fields=True):
     is_region_local=True,
 )
 async def view(call: Call) -> AnyReply:
-    """The regions: nodes, voters, round trips, whether the loss of any is survived, drains and drills.
+    """Get the regions with their nodes, voters, round-trip times, fault tolerance, drains and drills.
 
-    When no leader answers within three seconds, it is what the node that was asked sees.
+    If no leader responds within three seconds, the response shows the local node's view.
     """
     call.query()
     collector = call.node.service(RegionService).collector
@@ -73,7 +73,10 @@ async def view(call: Call) -> AnyReply:
     row="regions name",
 )
 async def drain(call: Call) -> AnyReply:
-    """Move the leader out of a region and give its nodes no new tasks, or take that back; 409 for the last region."""
+    """Drain or undrain a region.
+
+    A drain moves the leader out of the region, and gives its nodes no new tasks. Draining the last region returns 409.
+    """
     fields = await call.read(RegionDrainBody)
     with _with_region_advice():
         view = await call.call_leader(q.DrainRegionMutation(_region(call), fields.on))
@@ -90,9 +93,10 @@ async def drain(call: Call) -> AnyReply:
     row="regions name",
 )
 async def drill(call: Call) -> AnyReply:
-    """Let the nodes of a region fall silent for a time, once its writes have ended; 409 if that is not survived now.
+    """Start a failover drill, which isolates a region's nodes for a time after their writes have finished.
 
-    The answer comes while it is being prepared; `drills` of the regions has its phases and its report.
+    Returns 409 if the cluster would not survive that now. The response is sent while the drill is being prepared. Its
+    phases and its report appear under `drills` in `GET /v1/regions`.
     """
     fields = await call.read(DrillBody)
     with _with_region_advice():
@@ -111,14 +115,17 @@ async def drill(call: Call) -> AnyReply:
     row="regions name",
 )
 async def end_drill(call: Call) -> AnyReply:
-    """End the drill of a region before its time; a node of another region has to be asked."""
+    """End a region's drill early. Send this request to a node in another region."""
     with _with_region_advice():
         view = await call.call_leader(q.StopDrillMutation(_region(call)))
     return Reply(as_json(drill_object(view)), status=202)
 
 
 def _region(call: Call) -> str:
-    """Raises ApiError, and Conflict while a leader might not know what is asked."""
+    """Return the region name from the path.
+
+    Raises `ApiError`, or `Conflict` if the leader may be too old to know the request.
+    """
     try:
         name = checked_region(call.parameters["name"])
     except ValueError as error:
@@ -129,7 +136,7 @@ def _region(call: Call) -> str:
 
 @contextlib.contextmanager
 def _with_region_advice() -> Iterator[None]:
-    """What is not found here is no execution and no workflow: say where to look."""
+    """Give `NotFound` errors advice about regions, instead of the default about executions and workflows."""
     try:
         yield
     except NotFound as error:

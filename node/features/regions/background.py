@@ -1,4 +1,4 @@
-"""What every node does about regions."""
+"""The background service for regions, which runs on every node."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from node.features.regions.overview.collector import RegionCollector
 
 
 class RegionService(BackgroundService):
-    """Of one node."""
+    """Takes part in drills, runs them while this node is the leader, and collects the region overview."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
@@ -28,14 +28,14 @@ class RegionService(BackgroundService):
         self._controller = None if node.coordinator is None else DrillController(node, node.coordinator)
 
     async def run(self) -> None:
-        """See Part."""
+        """Handle drill messages, and run the drill controller if the node has one, until cancelled."""
         self._silence.serve(self._participant.handle_message)
         await (super().run() if self._controller is None else self._controller.run())
 
     async def close(self) -> None:
-        """See Part."""
+        """Cancel the drill timer."""
         self._participant.close()
 
     def figures(self) -> Mapping[str, Any]:
-        """See Part."""
+        """Return the metric values."""
         return self.collector.figures()

@@ -1,4 +1,4 @@
-"""How far the drain of a region is."""
+"""Reports the progress of a region's drain."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ class RegionDrainView(Struct, frozen=True, array_like=True):
     draining: bool
     since: float | None = None
     by: str = ""
-    drained: bool = False  # draining, it does not lead, and no task is left
+    drained: bool = False  # Complete: the leader is elsewhere and no task is left.
     leads: bool = False
-    tasks_left: int | None = None  # None: nobody leads, so nobody counts
-    steps_waiting: int | None = None  # that may run nowhere else, and wait for `undrain`
-    detail: str = ""  # all that, in words
+    tasks_left: int | None = None  # None if there is no leader to count them.
+    steps_waiting: int | None = None  # Steps that can run nowhere else, and wait for `undrain`.
+    detail: str = ""  # A summary for users.
 
 
 def drain_view(node: Coordinator, region: str) -> RegionDrainView:
-    """As this node knows it."""
+    """Return the progress of a region's drain, as far as this node knows it."""
     row = node.state.regions.drained.get(region)
     if row is None:
         return RegionDrainView(region, False)

@@ -1,4 +1,7 @@
-"""Of regions; `overview/sight.py` has the figures. A cluster in which no node names a region exports none of them."""
+"""Metrics for regions. `overview/collector.py` supplies the values.
+
+None are exported if no node has a region.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people ask the leader to do with a region, and how far that is."""
+"""Leader queries and mutations for region drains and drills."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ if TYPE_CHECKING:
 
 
 class RegionOperations(Struct, frozen=True, array_like=True):
-    """What is done with regions."""
+    """The cluster's region drains and drills."""
 
-    drains: list[RegionDrainView]  # of the drained ones, by name
-    drills: list[DrillView]  # newest first; only the first may run
+    drains: list[RegionDrainView]  # Sorted by region name.
+    drills: list[DrillView]  # Newest first; only the first can be running.
 
 
 def region_operations(leader: Coordinator) -> RegionOperations:
-    """Also of a replica that does not lead: it knows the rows, and not how far things are."""
+    """Return the drains and drills. On a follower, this gives the stored rows without their progress."""
     regions = leader.state.regions
     return RegionOperations(
         [drain_view(leader, region) for region in sorted(regions.drained)],
@@ -37,7 +37,7 @@ def region_operations(leader: Coordinator) -> RegionOperations:
 
 
 class GetRegionOperations(Query[RegionOperations], frozen=True, tag=1):
-    """Drains and drills."""
+    """Returns the drains and drills."""
 
     method = "engine.region_doings"
     asked_by = "any node"
@@ -47,7 +47,7 @@ class GetRegionOperations(Query[RegionOperations], frozen=True, tag=1):
 
 
 class DrainRegionMutation(Mutation[RegionDrainView], frozen=True, tag=461):
-    """The same again changes nothing, and tells how far it is. Raises NotFound, Conflict."""
+    """Drains or undrains a region. Repeating it only reports the progress. Raises `NotFound` or `Conflict`."""
 
     asked_by = "any node"
     region: str
@@ -59,7 +59,10 @@ class DrainRegionMutation(Mutation[RegionDrainView], frozen=True, tag=461):
 
 
 class StartDrillMutation(Mutation[DrillView], frozen=True, tag=462):
-    """Answered when it is being prepared. Raises RequestInvalid, NotFound, Conflict."""
+    """Starts a drill, and returns while it is being prepared.
+
+    Raises `RequestInvalid`, `NotFound` or `Conflict`.
+    """
 
     asked_by = "any node"
     region: str
@@ -80,7 +83,7 @@ class StartDrillMutation(Mutation[DrillView], frozen=True, tag=462):
 
 
 class StopDrillMutation(Mutation[DrillView], frozen=True, tag=463):
-    """Answered when the nodes of the region are to speak again. Raises NotFound."""
+    """Stops a drill, and returns once that decision is committed. Raises `NotFound`."""
 
     asked_by = "any node"
     region: str

@@ -1,5 +1,7 @@
-"""The commands of drains and drills. Their rows are below, where the scheduler and the autopilot read them
-(node/coordinator/state/regions.py)."""
+"""The commands for region drains and drills.
+
+Their rows are defined in node/coordinator/state/cluster/regions.py, because the scheduler and the autopilot read them.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,10 @@ from node.sites import site_of
 
 
 class DrainRegion(Command, frozen=True, tag=461):
-    """No task goes to a region, and the leader leaves it; off: it is as any other. Its members' own drains stay."""
+    """Drains a region, so that it gets no tasks and the leader moves out, or undrains it.
+
+    The drains of individual members are not affected.
+    """
 
     feature_level = REGIONS_LEVEL
     region: str
@@ -59,7 +64,10 @@ class DrainRegion(Command, frozen=True, tag=461):
 
 
 class StartDrill(Command, frozen=True, tag=462):
-    """No write goes to a region any more, so that it can fall silent. `relied_on`: the voters that survive it."""
+    """Starts a drill. The region gets no more write tasks, so that it can be isolated.
+
+    `relied_on` lists the voters that keep the cluster running without it.
+    """
 
     feature_level = REGIONS_LEVEL
     region: str
@@ -97,7 +105,7 @@ class StartDrill(Command, frozen=True, tag=462):
 
 
 class StopDrill(Command, frozen=True, tag=463):
-    """A person ends the drill of a region. One that is ending anyway goes on with that."""
+    """Stops a region's drill at a user's request. A drill that is already ending is not affected."""
 
     feature_level = REGIONS_LEVEL
     region: str
@@ -116,7 +124,7 @@ class StopDrill(Command, frozen=True, tag=463):
 
 
 class SetDrillWritePause(InternalCommand, frozen=True, tag=468):
-    """Around a change of leader: see `Writes`."""
+    """Pauses or resumes all write tasks around a leader change. See `DrillWriteState`."""
 
     feature_level = REGIONS_LEVEL
     number: int
@@ -131,7 +139,7 @@ class SetDrillWritePause(InternalCommand, frozen=True, tag=468):
 
 
 class IsolateRegion(InternalCommand, frozen=True, tag=464):
-    """No write would be left in doubt: the nodes of the region are told to fall silent."""
+    """Starts the isolation of the region's nodes, once no write would be left in doubt."""
 
     feature_level = REGIONS_LEVEL
     number: int
@@ -142,7 +150,7 @@ class IsolateRegion(InternalCommand, frozen=True, tag=464):
 
 
 class RecordFailoverPause(InternalCommand, frozen=True, tag=465):
-    """The cluster decides again, after so long, and writes go on. `took_over`: "" if the leader stayed."""
+    """Records how long the cluster had no leader, and resumes writes. `took_over` is empty if the leader stayed."""
 
     feature_level = REGIONS_LEVEL
     number: int
@@ -163,7 +171,7 @@ class RecordFailoverPause(InternalCommand, frozen=True, tag=465):
 
 
 class RecordRepeatedTasks(InternalCommand, frozen=True, tag=469):
-    """So many tasks were lost with the region."""
+    """Records how many tasks were lost with the region, and so run again."""
 
     feature_level = REGIONS_LEVEL
     number: int
@@ -175,7 +183,7 @@ class RecordRepeatedTasks(InternalCommand, frozen=True, tag=469):
 
 
 class EndRegionIsolation(InternalCommand, frozen=True, tag=466):
-    """The silence is over, or is not to begin."""
+    """Ends the isolation, or cancels a drill whose isolation has not started."""
 
     feature_level = REGIONS_LEVEL
     number: int
@@ -188,7 +196,7 @@ class EndRegionIsolation(InternalCommand, frozen=True, tag=466):
 
 
 class EndDrill(InternalCommand, frozen=True, tag=467):
-    """All is as before a drill, but for this."""
+    """Finishes a drill. `not_as_before` lists what has not returned to its earlier state."""
 
     feature_level = REGIONS_LEVEL
     number: int
@@ -203,12 +211,12 @@ class EndDrill(InternalCommand, frozen=True, tag=467):
 
 
 def drill_of(state: State, operation: str) -> Drill | None:
-    """The one that this request has begun."""
+    """Return the drill that the request with this idempotency key started, if any."""
     return next((each for each in state.regions.drills.values() if operation == each.operation != ""), None)
 
 
 def check_region_exists(state: State, region: str) -> None:
-    """Raises Refusal unless a member stands there."""
+    """Raise `Refusal` unless the region has a member."""
     names = sorted({site_of(member.labels).region for member in state.membership.members.values()} - {""})
     if not names:
         text = "this cluster has no regions: start its nodes with --region NAME (docs/regions.md)"
@@ -218,7 +226,7 @@ def check_region_exists(state: State, region: str) -> None:
 
 
 def check_drill(state: State, region: str) -> None:
-    """Raises Refusal where the state itself speaks against a drill."""
+    """Raise `Refusal` if the replicated state does not allow a drill of the region."""
     check_region_exists(state, region)
     if state.regions.drill is not None:
         raise Refusal(
@@ -232,7 +240,7 @@ def check_drill(state: State, region: str) -> None:
 
 
 def _check_other_regions(state: State, region: str, verb: str) -> None:
-    """Raises Refusal when nobody would lead, or nothing would run, without this region."""
+    """Raise `Refusal` if, without this region, no node could lead or run tasks."""
     members = state.membership.members.values()
     others = [member for member in members if site_of(member.labels).region != region]
     if not others:

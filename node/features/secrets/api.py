@@ -1,4 +1,4 @@
-"""/v1/secrets and /v1/encryption: what a tenant keeps or links to, and the keys behind it. No value is shown."""
+"""Routes for /v1/secrets and /v1/encryption: secrets and their encryption keys. No value is ever returned."""
 
 from __future__ import annotations
 
@@ -24,26 +24,26 @@ TAG: Final = "workflows"
 
 
 class SecretBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/secrets/{name}`."""
+    """The value of a secret, for `PUT /v1/secrets/{name}`."""
 
     value: Annotated[str, Meta(max_length=SECRET_BYTES_MAX)]
 
 
 class LinkBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/secrets/{name}/link`. `STORE:PATH`, or `STORE:PATH#FIELD`."""
+    """The location of a secret, for `PUT /v1/secrets/{name}/link`: `STORE:PATH` or `STORE:PATH#FIELD`."""
 
     place: Annotated[str, Meta(max_length=place_chars_max)]
 
 
 class RotateBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/encryption/data-keys`. The tenant that gets a new data key; without it the caller's."""
+    """The tenant that gets a new data key, for `POST /v1/encryption/data-keys`. The default is the caller's."""
 
     tenant: ShortText | None = None
 
 
 @Route("GET /v1/secrets", "listSecrets", Permission.WORKFLOWS, {200: "Secrets"}, problems=(503,))
 async def list_secrets(call: Call) -> AnyReply:
-    """Names of the tenant's secrets, and the places of linked ones; their values are never shown."""
+    """List the names of the tenant's secrets, and the locations of linked ones. Values are never returned."""
     return await _secrets_reply(call)
 
 
@@ -60,7 +60,7 @@ async def list_secrets(call: Call) -> AnyReply:
     has_secret_body=True,
 )
 async def put(call: Call) -> AnyReply:
-    """Keep a secret, or replace it; steps read it by `secrets.NAME`."""
+    """Create or replace a secret. Steps read it as `secrets.NAME`."""
     fields = await call.read(SecretBody)
     await call.node.vault.set_secret(callers_tenant(), call.parameters["name"], fields.value)
     return await _secrets_reply(call)
@@ -76,7 +76,7 @@ async def put(call: Call) -> AnyReply:
     row="secrets name",
 )
 async def delete(call: Call) -> AnyReply:
-    """Forget a secret, kept or linked."""
+    """Delete a stored or linked secret."""
     await call.node.vault.delete_secret(callers_tenant(), call.parameters["name"])
     return await _secrets_reply(call)
 
@@ -92,7 +92,7 @@ async def delete(call: Call) -> AnyReply:
     row="secrets name",
 )
 async def link(call: Call) -> AnyReply:
-    """Say where a secret lives, in the place of whatever had this name; nodes fetch it when a step reads it."""
+    """Link a secret to an external store, replacing any secret of that name. Nodes fetch it when a step reads it."""
     name, place = call.parameters["name"], parse_secret_location((await call.read(LinkBody)).place)
     check_secret_name(name)
     _check_level(call)
@@ -110,15 +110,18 @@ async def link(call: Call) -> AnyReply:
     row="secrets name",
 )
 async def unlink(call: Call) -> AnyReply:
-    """Forget a link; the store keeps what it has."""
+    """Remove the link to an external secret. The external store is not changed."""
     _check_level(call)
     await call.call_leader(UnlinkSecretMutation(callers_tenant(), call.parameters["name"]))
     return await _secrets_reply(call)
 
 
 def _check_level(call: Call) -> None:
-    """A worker has no replica to look into, and an earlier leader could not read what it is asked. Raises Conflict."""
-    if 1 < call.node.level() < FEATURE_LEVEL:  # 1: no leader has told it yet
+    """Raise Conflict if the cluster feature level is too low for linked secrets.
+
+    The check is made here because a worker has no replica to consult, and an older leader could not decode the request.
+    """
+    if 1 < call.node.level() < FEATURE_LEVEL:  # 1 means that no leader has announced the level yet
         raise Conflict(
             f"links to stores need feature level {FEATURE_LEVEL} of the cluster: upgrade all its members first "
             "(`thaiyyal-node members` shows their versions)"
@@ -140,7 +143,7 @@ async def _secrets_reply(call: Call) -> Reply:
     is_dry_run=True,
 )
 async def encryption(call: Call) -> AnyReply:
-    """Master keys by id, and how much is sealed under each."""
+    """List the master keys by id, and how much is encrypted under each."""
     return await _encryption_reply(call, 0)
 
 
@@ -153,7 +156,7 @@ async def encryption(call: Call) -> AnyReply:
     problems=(503,),
 )
 async def rewrap(call: Call) -> AnyReply:
-    """Seal data keys and secrets anew under the current master key; broken off, it goes on when it is asked again."""
+    """Re-encrypt data keys and secrets under the current master key. If interrupted, call it again to continue."""
     return await _encryption_reply(call, await call.node.vault.rewrap())
 
 
@@ -168,7 +171,7 @@ async def rewrap(call: Call) -> AnyReply:
     problems=(400, 408, 413, 415, 429, 503),
 )
 async def new_data_key(call: Call) -> AnyReply:
-    """Give a tenant a new data key, for the values from here on."""
+    """Create a new data key for a tenant. It encrypts all values from now on."""
     fields = await call.read(RotateBody)
     await call.node.vault.new_data_key(fields.tenant or callers_tenant())
     return await _encryption_reply(call, 0)
@@ -183,7 +186,7 @@ async def new_data_key(call: Call) -> AnyReply:
     problems=(409, 503),
 )
 async def new_link_key(call: Call) -> AnyReply:
-    """Make addresses for signals with a new key; those from before lead nowhere."""
+    """Rotate the key for signed links. All existing signed links stop working."""
     await call.node.vault.new_link_key()
     return await _encryption_reply(call, 0)
 

@@ -1,4 +1,4 @@
-"""Linked secrets at the door of a node: each is fetched once for an attempt, which waits while its store is away."""
+"""Fetches linked secrets for the access broker, once per attempt. An attempt waits while its store is down."""
 
 from __future__ import annotations
 
@@ -25,17 +25,17 @@ from node.worker.broker.access_broker import AccessBroker, AccessSession
 from node.worker.broker.secret_stores import SecretStoreConfig
 
 NOTICE_S: Final = 0.2
-"""A longer read is a wait: the leader hears of it, and the attempt's time stands still."""
+"""A read that takes longer counts as a wait: the leader is notified, and the attempt's timeout is paused."""
 urgent_s_max: Final = 2.0
-"""That an `async def` step holds up the others of its runner by `ctx.secret`."""
-_SLOW_S: Final = 1.0  # a read that takes longer had better be made before a step has a runner …
-_SLOW_TTL_S: Final = 60.0  # … for so long
-_KNOWN_MAX: Final = 10_000  # steps of which is known what they ask for; secrets that were slow
-_NAMES_MAX: Final = 8  # for each of these steps
+"""The longest time for which `ctx.secret` in an `async def` step may block the other steps of its runner."""
+_SLOW_S: Final = 1.0  # a slower secret is prefetched before its step gets a runner
+_SLOW_TTL_S: Final = 60.0  # how long a secret counts as slow
+_KNOWN_MAX: Final = 10_000  # limits the tracked steps, and the tracked slow secrets
+_NAMES_MAX: Final = 8  # secret names tracked for each step
 
 
 class SecretLinkSource(Protocol):
-    """A node.cluster.vault_keeper.VaultKeeper."""
+    """The part of `VaultManager` that provides the links of a tenant's secrets."""
 
     def links(self, tenant: str) -> Mapping[str, str]: ...
 
@@ -43,7 +43,7 @@ class SecretLinkSource(Protocol):
 
 
 class LinkedSecrets(BackgroundService):
-    """See node.worker.door.Linked."""
+    """Provides linked secrets to the access broker. The protocol is in node/worker/broker/access_broker.py."""
 
     def __init__(
         self,
@@ -84,7 +84,11 @@ class LinkedSecrets(BackgroundService):
         return {name: location.partition(":")[0] for name, location in self._links(tenant).items()}
 
     def expected(self, visit: AccessSession) -> list[tuple[str, str]]:
-        """What cannot be waited for in a runner at all, and what its steps have asked for before and is away now."""
+        """Return the (step, secret) pairs to fetch before the attempt gets a runner.
+
+        These are the secrets that a runner cannot wait for, and those that the steps used before and whose store is now
+        slow or down.
+        """
         links, fetches = self._links(visit.tenant), self._fetches.get(visit, {})
         found = [each for each in visit.kind.secret_hints if each[1] in links]
         for step in visit.kind.python_steps:
@@ -126,7 +130,7 @@ class LinkedSecrets(BackgroundService):
             visit.wait(waiter, "")
 
     def _fetch_task(self, visit: AccessSession, step: str, name: str) -> asyncio.Task[Any]:
-        """The same whenever the attempt asks."""
+        """Return the task that fetches a secret. Repeated requests of one attempt share it."""
         is_first = visit not in self._fetches
         fetches = self._fetches.setdefault(visit, {})
         if (step, name) not in fetches:
@@ -142,10 +146,10 @@ class LinkedSecrets(BackgroundService):
     def _end(self, visit: AccessSession) -> None:
         for task in self._fetches.pop(visit).values():
             if not task.cancel() and not task.cancelled():
-                task.exception()  # nobody may have asked for it after all
+                task.exception()  # mark it as retrieved, in case nobody awaited the task
 
     async def _fetch(self, visit: AccessSession, step: str, name: str) -> Any:
-        """Whoever waits follows a link that is changed meanwhile."""
+        """Fetch a secret. If its link changes during the wait, follow the new link."""
         while (link := self._links(visit.tenant).get(name)) is not None:
             location = parse_secret_location(link)
             try:
@@ -160,7 +164,7 @@ class LinkedSecrets(BackgroundService):
         return await self._access_broker.stored_secret(visit, step, name)
 
     async def _read(self, visit: AccessSession, step: str, name: str, location: SecretLocation) -> Any:
-        """None: the link is another one now."""
+        """Read the value at a location, or return None if the link has changed."""
         value = self._fetcher.cached(visit.name(step), location)
         if value is not None:
             return value
@@ -169,7 +173,8 @@ class LinkedSecrets(BackgroundService):
             return self._links(visit.tenant).get(name) == str(location)
 
         async def read() -> Any:
-            if self._outages.reason(visit.tenant, location):  # a worker hears of changes with new tasks only
+            # a worker otherwise learns of changes only with new tasks
+            if self._outages.reason(visit.tenant, location):
                 with contextlib.suppress(ThaiyyalError):
                     await self._catch_up(visit.tenant)
             return await self._fetcher.read(visit, step, location) if is_wanted() else None
@@ -186,12 +191,15 @@ class LinkedSecrets(BackgroundService):
         )
 
     def _is_waited_for(self, tenant: str, name: str) -> bool:
-        """Has somebody been waiting long for it just now? Then one step after the other would hold up the loop."""
+        """Return whether a step has just had a long wait for this secret.
+
+        Further steps then do not wait, because each would block the runner's event loop in turn.
+        """
         return self._slow_until.get((tenant, name), 0.0) > clocks.awake() + _SLOW_TTL_S - 2 * _SLOW_S
 
 
 def _put_lru(known: dict[Any, Any], key: object, value: object, count_max: int) -> None:
-    """As the newest; the oldest makes room."""
+    """Insert an entry as the newest, evicting the oldest if the dict is full."""
     known.pop(key, None)
     if len(known) >= count_max:
         del known[next(iter(known))]

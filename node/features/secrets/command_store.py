@@ -1,4 +1,4 @@
-"""`command:` stores: a program of the operator's choice prints the secret. No shell reads the path."""
+"""`command:` secret stores: a program that the operator chose prints the secret. No shell is involved."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _POLL_S: Final = 0.05
 
 
 class CommandStoreReader:
-    """See store.Store."""
+    """A `SecretStoreReader` that runs a program."""
 
     decides_by_step = True
 
@@ -50,7 +50,7 @@ class CommandStoreReader:
         raise SecretDenied(f"{text} (exit status {status})")
 
     def _run(self, who: StepPrincipal, path: str, token: str) -> tuple[int, bytes, bytes]:
-        """(exit status, standard output, standard error)."""
+        """Run the program, and return its exit status, standard output and standard error."""
         program, *arguments = self._config.run
         if not any("{path}" in argument for argument in arguments):
             arguments.append("{path}")
@@ -59,7 +59,7 @@ class CommandStoreReader:
             "THAIYYAL_SECRET_STEP": str(who).encode("utf-8", "replace").decode().replace("\0", "%00"),
         }
         try:
-            process = subprocess.Popen(  # noqa: S603 - the operator's
+            process = subprocess.Popen(  # noqa: S603 - the operator configured this program
                 [
                     program,
                     *(fill_placeholders(argument, tenant=who.tenant, path=path) for argument in arguments),
@@ -85,7 +85,7 @@ class CommandStoreReader:
                     os.killpg(process.pid, signal.SIGKILL)
 
     def _wait_for_output(self, process: subprocess.Popen[bytes]) -> tuple[int, bytes, bytes]:
-        """When the program has ended; an agent that it has started may keep the pipes."""
+        """Collect output until the program exits. An agent that it started may hold the pipes open for longer."""
         assert process.stdout is not None
         assert process.stderr is not None
         until = clocks.awake() + self._config.timeout_s

@@ -1,4 +1,4 @@
-"""One read at a store for one attempt: with the step's token, from memory if it is fixed, and with its lease held."""
+"""Reads secrets from external stores for attempts: gets the step's token, caches static secrets, renews leases."""
 
 from __future__ import annotations
 
@@ -20,24 +20,27 @@ from node.worker.broker.secret_stores import CommandStore, FileStore, SecretStor
 T = TypeVar("T")
 
 reads_max: Final = 8
-"""At one store at once; further ones wait."""
+"""The maximum number of concurrent reads from one store. Further reads wait."""
 remembered_max: Final = 1024
-"""Fixed secrets in memory; then the oldest goes."""
-_CLOSE_S: Final = 3.0  # at a stop, for leases to be given back
+"""The maximum number of cached static secrets. The oldest is evicted first."""
+_CLOSE_S: Final = 3.0  # time at shutdown for revoking leases
 
-_Key = tuple[str, str, str, StepPrincipal | None]  # store, tenant, path, for whom
+_Key = tuple[str, str, str, StepPrincipal | None]  # store, tenant, path, step
 
 
 @dataclass(slots=True)
 class _Read:
-    """Of one path by one step of an attempt, however many links lead there: a user and a password are of one lease."""
+    """One read of a path by one step of an attempt.
+
+    All links to the path share it, so that a user name and its password come from the same lease.
+    """
 
     value: Any = None
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class SecretFetcher:
-    """The stores of one node."""
+    """Reads from the secret stores of one node."""
 
     def __init__(
         self,
@@ -45,7 +48,7 @@ class SecretFetcher:
         declared: Mapping[str, SecretStoreConfig],
         node_paths: Sequence[str],
     ) -> None:
-        """`own`: see InFiles."""
+        """Create a reader for each store. `node_paths` are the node's own files, which file stores never serve."""
         self._access_broker = access_broker
         self._configs = declared
         self._stores = {
@@ -57,12 +60,12 @@ class SecretFetcher:
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def cached(self, who: StepPrincipal, location: SecretLocation) -> Any:
-        """What was at that path a moment ago, for this step; None: it must be read. Raises StoreUnknown."""
+        """Return the value that is cached for this step and location, or None. Raises StoreUnknown."""
         until, value = self._cache.get(self._key(who, location), (0.0, None))
         return value if clocks.elapsed() < until else None
 
     async def read(self, visit: AccessSession, step: str, location: SecretLocation) -> Any:
-        """Raises StoreAway, ThaiyyalError."""
+        """Read a location once for each step of an attempt. Raises StoreOutage or ThaiyyalError."""
         key = visit, step, location.store, location.path
         read = self._reads.get(key)
         if read is None:
@@ -74,7 +77,7 @@ class SecretFetcher:
             return read.value
 
     async def close(self) -> None:
-        """All attempts have ended."""
+        """Wait briefly for leases to be revoked, then cancel the rest. All attempts must have ended."""
         until = clocks.awake() + _CLOSE_S
         while self._tasks and (left_s := until - clocks.awake()) > 0:
             await asyncio.wait(self._tasks, timeout=left_s)
@@ -86,13 +89,13 @@ class SecretFetcher:
         store, semaphore = self._store(who.tenant, location.store)
         async with AsyncExitStack() as stack:
             await stack.enter_async_context(semaphore)
-            if (value := self.cached(who, location)) is not None:  # another has read it meanwhile
+            if (value := self.cached(who, location)) is not None:  # another attempt read it meanwhile
                 return value
             token = await self._token(visit, step, location.store) if store.wants_token else ""
             work = self._start(self._read(visit, who, store, location, token))
             stack.pop_all()
         work.add_done_callback(lambda _: semaphore.release())
-        return await asyncio.shield(work)  # what is leased after the attempt's end is given back too
+        return await asyncio.shield(work)  # so that a lease granted after the attempt ends is revoked too
 
     async def _token(self, visit: AccessSession, step: str, store: str) -> str:
         try:
@@ -165,7 +168,11 @@ class SecretFetcher:
 
 
 def _create_reader(name: str, declared: SecretStoreConfig, node_paths: Sequence[str]) -> SecretStoreReader:
-    """Each kind is imported by the nodes that declare it, at their start: later it would hold up the loop."""
+    """Create the reader for a store.
+
+    Each kind is imported only by nodes that declare it, and at startup, because a later import would block the event
+    loop.
+    """
     if isinstance(declared, FileStore):
         from node.features.secrets.file_store import FileStoreReader
 

@@ -1,4 +1,4 @@
-"""`file:` stores: a file is a text, a folder has a field for each file, as Kubernetes and systemd give them."""
+"""`file:` secret stores, as Kubernetes and systemd provide them. A file is a string, and a folder is an object."""
 
 from __future__ import annotations
 
@@ -25,25 +25,27 @@ from node.features.secrets.store import (
 from node.worker.broker.secret_stores import FileStore
 
 _KUBERNETES_DATA_LINK: Final = "..data"
-"""Kubernetes changes all files of a folder at once, by pointing this link elsewhere and deleting the old ones."""
+"""Kubernetes updates all files of a folder atomically, by repointing this symlink and deleting the old files."""
 _TRIES: Final = 3
 
 
 class FileStoreReader:
-    """See store.Store."""
+    """A `SecretStoreReader` that reads files."""
 
     decides_by_step = False
     wants_token = False
 
     def __init__(self, config: FileStore, node_paths: Sequence[str]) -> None:
-        """`own`: the node's files and folders, which are nobody's secrets even if they lie there."""
+        """Create a reader that never serves `node_paths`, the node's own files, even if they are in the
+        store's folder.
+        """
         self._config = config
         self._node_paths = node_paths
         self._hanging: set[asyncio.Future[str | dict[str, str]]] = set()
 
     async def read(self, who: StepPrincipal, path: str, token: str) -> FetchedSecret:
         limit_s = self._config.timeout_s
-        if not self._hanging:  # no thread can be ended: a dead network drive must not collect them
+        if not self._hanging:  # threads cannot be killed, so they must not pile up on a dead mount
             work = asyncio.ensure_future(run_in_daemon_thread(lambda: self._read(who.tenant, path)))
             work.add_done_callback(self._on_read_done)
             await asyncio.wait([work], timeout=limit_s)
@@ -55,7 +57,7 @@ class FileStoreReader:
     def _on_read_done(self, work: asyncio.Future[str | dict[str, str]]) -> None:
         self._hanging.discard(work)
         if not work.cancelled():
-            work.exception()  # nobody may be waiting for it
+            work.exception()  # mark it as retrieved, in case nobody is waiting
 
     def _read(self, tenant: str, path: str) -> str | dict[str, str]:
         for _ in range(_TRIES):
@@ -76,7 +78,7 @@ class FileStoreReader:
         raise SecretMissing("there is no such file")
 
     def _resolve_inside(self, root: Path, path: Path) -> Path:
-        """Without links. Whether there is something outside is not told."""
+        """Resolve symlinks, and reject a path outside the store without revealing whether it exists."""
         real = Path(os.path.realpath(path))
         if not real.is_relative_to(root):
             raise SecretDenied("it is a link that leads out of the store's folder")
@@ -86,7 +88,7 @@ class FileStoreReader:
         return real
 
     def _fields(self, root: Path, folder: Path) -> dict[str, str]:
-        if (folder / _KUBERNETES_DATA_LINK).is_symlink():  # all of one moment
+        if (folder / _KUBERNETES_DATA_LINK).is_symlink():  # read one consistent version
             folder = self._resolve_inside(root, folder / _KUBERNETES_DATA_LINK)
         found: dict[str, str] = {}
         with os.scandir(folder) as entries:
@@ -97,7 +99,7 @@ class FileStoreReader:
                     found[entry.name] = _read_text(
                         self._resolve_inside(root, Path(entry)), f"the file {entry.name!r}"
                     )
-        folder.stat()  # else it was being emptied meanwhile
+        folder.stat()  # raises if the folder was deleted during the scan
         return dict(sorted(found.items()))
 
 

@@ -1,7 +1,7 @@
-"""Where a linked secret lives: `STORE:PATH`, or `STORE:PATH#FIELD`. Pure.
+"""Parses the location of a linked secret: `STORE:PATH` or `STORE:PATH#FIELD`. No I/O.
 
-Tenants write these, and nodes follow them with the operator's means. So a path is plain names between slashes: it leads
-nowhere up, is no option of a program, and has no part of an address in it.
+Tenants write locations, and nodes read them with the operator's privileges. A path is therefore limited to plain names
+between slashes. It cannot reach a parent folder, act as a program option, or contain URL syntax.
 """
 
 from __future__ import annotations
@@ -21,7 +21,10 @@ _FIELD: Final = re.compile(r"\*|[^\s#*]{1,200}")
 
 
 class SecretLocation(NamedTuple):
-    """`field`: the only one that is wanted, or ALL_FIELDS of a text in JSON; "": the secret as the store has it."""
+    """The store, path and field of a linked secret.
+
+    `field` selects one field. ALL_FIELDS parses a JSON string into its fields, and "" returns the secret as stored.
+    """
 
     store: str
     path: str
@@ -32,7 +35,7 @@ class SecretLocation(NamedTuple):
 
 
 def parse_secret_location(text: str) -> SecretLocation:
-    """Raises RequestInvalid. The text is never repeated: it may be the secret, given by mistake."""
+    """Parse a location. Raises RequestInvalid without quoting the text, which may be a secret given by mistake."""
     store, colon, rest = text.partition(":")
     path, mark, field = rest.partition("#")
     if len(text) > place_chars_max:

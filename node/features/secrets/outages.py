@@ -1,4 +1,4 @@
-"""Which stores are away. However many tasks wait for one, one request at a time finds out whether it is back."""
+"""Tracks outages of secret stores. However many tasks wait for a store, only one request at a time probes it."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ T = TypeVar("T")
 
 PAUSE_S: Final = 0.25
 pause_s_max: Final = 5.0
-"""Between two tries at a store that is away."""
-_OUTAGES_MAX: Final = 10_000  # then the oldest is forgotten: nobody may ever ask for that path again
+"""The longest backoff between two probes of an unavailable store."""
+_OUTAGES_MAX: Final = 10_000  # the oldest is evicted, because its path may never be read again
 
 _Key = tuple[str, ...]  # (store,) or (store, tenant, path)
 
@@ -32,13 +32,13 @@ class _Outage:
 
 
 class StoreOutageTracker:
-    """Of one node."""
+    """Tracks the stores and paths that one node currently cannot read."""
 
     def __init__(self) -> None:
         self._known: dict[_Key, _Outage] = {}
 
     def reason(self, tenant: str, location: SecretLocation) -> str:
-        """What was wrong at the last try, such as "is sealed"; "": nothing."""
+        """Return why the last read failed, such as "cannot be reached", or "" if there is no outage."""
         outage = self._find(tenant, location)
         return "" if outage is None else outage.text
 
@@ -49,7 +49,7 @@ class StoreOutageTracker:
         read: Callable[[], Awaitable[T]],
         is_wanted: Callable[[], bool],
     ) -> T | None:
-        """What `read` gives when it raises StoreAway no more. None: it is not wanted any more."""
+        """Retry `read` until it stops raising StoreOutage. Return None if `is_wanted` becomes false first."""
         while is_wanted():
             outage = self._find(tenant, location)
             try:

@@ -1,4 +1,4 @@
-"""What is asked of the leader about links. They are read as secrets are (cluster/vault_rows.py)."""
+"""Leader mutations for linked secrets. Links are read like stored secrets (node/cluster/vault_rows.py)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 
 class LinkSecretMutation(Mutation[None], frozen=True, tag=170):
-    """Name and place have been checked; whoever follows the link checks again. Raises Overloaded."""
+    """Links a secret to an external store. Raises Overloaded.
+
+    The caller has validated the name and location, and each node that follows the link validates it again.
+    """
 
     asked_by = "any node"
     tenant: str
@@ -25,7 +28,7 @@ class LinkSecretMutation(Mutation[None], frozen=True, tag=170):
 
 
 class UnlinkSecretMutation(Mutation[None], frozen=True, tag=171):
-    """Raises NotFound."""
+    """Removes the link of a secret. Raises NotFound."""
 
     asked_by = "any node"
     tenant: str

@@ -1,4 +1,6 @@
-"""Links: secrets that live in a store. Each is a row of its tenant in the vault (state/vault.py), not sealed."""
+"""Commands for linked secrets. Each link is an unencrypted row in the vault
+(node/coordinator/state/resources/vault.py).
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,7 @@ FEATURE_LEVEL: Final = 7
 
 
 class LinkSecret(Command, frozen=True, tag=170):
-    """From here on the secret lives at this place, whatever it was before."""
+    """Links a secret to a location, replacing any stored secret or link of that name."""
 
     feature_level = FEATURE_LEVEL
     tenant: str
@@ -27,7 +29,7 @@ class LinkSecret(Command, frozen=True, tag=170):
 
 
 class UnlinkSecret(Command, frozen=True, tag=171):
-    """Forget a link; never a secret that is kept."""
+    """Removes a link. It never deletes a stored secret."""
 
     feature_level = FEATURE_LEVEL
     tenant: str

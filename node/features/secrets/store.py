@@ -1,4 +1,4 @@
-"""What all kinds of stores have in common: what they are asked, what they give, and how they fail."""
+"""The interface, errors and helpers that all kinds of secret store share."""
 
 from __future__ import annotations
 
@@ -20,46 +20,50 @@ from node.worker.messages import SECRET_NOT_READY
 T = TypeVar("T")
 
 fields_max: Final = 256
-"""Of one secret, at all depths: results are searched for each."""
+"""The maximum number of fields in a secret, at any depth. Redaction searches step results for each one."""
 message_chars_max: Final = 500
-"""Of what a store says."""
+"""The maximum length of an error message from a store."""
 
 
 class SecretDenied(ThaiyyalError):
-    """The store does not give it to this step."""
+    """The store denies this step access to the secret."""
 
     code = "secret_denied"
     definite = True
 
 
 class SecretMissing(ThaiyyalError):
-    """The store has nothing at that place."""
+    """The store has no secret at that location."""
 
     code = "secret_missing"
     definite = True
 
 
 class SecretUnusable(ThaiyyalError):
-    """What is there cannot be a secret: too large, no text."""
+    """The value cannot be used as a secret, for example because it is too large or is not text."""
 
     code = "secret_unusable"
     definite = True
 
 
 class StoreUnknown(Unavailable):
-    """This node has no such store for the tenant. Another may have it."""
+    """This node has no such store for the tenant. Another node may have it."""
 
     code = "store_unknown"
 
 
 class StoreUnavailable(Unavailable):
-    """For the only step that cannot wait: one that holds up its runner's event loop meanwhile."""
+    """The store is unavailable and the step cannot wait: it blocks its runner's event loop, or is cancelled."""
 
     code = SECRET_NOT_READY
 
 
 class StoreOutage(Exception):
-    """It may answer later. The text follows the store's name: "is sealed". `is_whole`: for every path."""
+    """The store is temporarily unavailable.
+
+    `text` completes a sentence that starts with the store's name, such as "cannot be reached". `is_whole` means that
+    every path is affected.
+    """
 
     def __init__(self, text: str, *, is_whole: bool) -> None:
         super().__init__(text)
@@ -68,23 +72,23 @@ class StoreOutage(Exception):
 
 
 class SecretLease(Protocol):
-    """A secret that was made for one attempt. Neither method raises."""
+    """The lease of a dynamic secret that was created for one attempt. Neither method raises."""
 
     async def keep_alive(self) -> None:
-        """Until cancelled."""
+        """Renew the lease until cancelled."""
 
     async def revoke(self) -> None: ...
 
 
 class FetchedSecret(NamedTuple):
-    """A text, or an object. Without a lease it is fixed."""
+    """The value of a secret, which is a string or an object. A secret without a lease is static."""
 
     value: Any
     lease: SecretLease | None = None
 
 
 class SecretStoreReader(Protocol):
-    """One that the operator has declared."""
+    """Reads from a secret store that the operator has declared."""
 
     @property
     def decides_by_step(self) -> bool: ...
@@ -93,12 +97,14 @@ class SecretStoreReader(Protocol):
     def wants_token(self) -> bool: ...
 
     async def read(self, who: StepPrincipal, path: str, token: str) -> FetchedSecret:
-        """Ends within the store's time limit. Raises StoreAway, SecretDenied, SecretMissing, SecretUnusable."""
+        """Read a secret within the store's timeout. Raises StoreOutage, SecretDenied, SecretMissing or
+        SecretUnusable.
+        """
         ...
 
 
 async def run_in_daemon_thread(work: Callable[[], T]) -> T:
-    """In a thread of its own: one that hangs holds up neither the loop's executor nor the end of the process."""
+    """Run `work` in its own thread, so that a hang blocks neither the loop's executor nor the exit of the process."""
     loop = asyncio.get_running_loop()
     done: asyncio.Future[T] = loop.create_future()
 
@@ -110,7 +116,7 @@ async def run_in_daemon_thread(work: Callable[[], T]) -> T:
         completion: tuple[Callable[[Any], None], Any]
         try:
             completion = done.set_result, work()
-        except Exception as error:  # whoever awaits it gets it
+        except Exception as error:  # raised in the awaiting task
             completion = done.set_exception, error
         with contextlib.suppress(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(settle, *completion)
@@ -120,7 +126,7 @@ async def run_in_daemon_thread(work: Callable[[], T]) -> T:
 
 
 def decode_secret(data: bytes, what: str) -> str:
-    """As editors and shells leave it: neither a byte order mark nor one line break at the end counts."""
+    """Decode a secret, without the byte order mark and the one trailing newline that editors and shells add."""
     if len(data) > SECRET_BYTES_MAX:
         raise too_large(what)
     is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
@@ -128,7 +134,7 @@ def decode_secret(data: bytes, what: str) -> str:
         text = data.decode("utf-16" if is_wide else "utf-8-sig")
     except UnicodeDecodeError:
         text = None
-    if text is None or "\0" in text:  # as UTF-16 without its mark has
+    if text is None or "\0" in text:  # for example UTF-16 without a byte order mark
         raise SecretUnusable(f"{what} is no text in UTF-8; keep other bytes as base64")
     return text.removesuffix("\n").removesuffix("\r")
 
@@ -138,7 +144,10 @@ def too_large(what: str) -> SecretUnusable:
 
 
 def select_field(value: Any, field: str) -> Any:
-    """What a link wants of what is at its place, if a step can be given that. Raises SecretMissing, SecretUnusable."""
+    """Return the field that a link selects, after checking that it can be passed to a step.
+
+    Raises SecretMissing or SecretUnusable.
+    """
     if field and isinstance(value, str):
         try:
             value = msgspec.json.decode(value, type=dict[str, Any])
@@ -172,7 +181,7 @@ def select_field(value: Any, field: str) -> Any:
 
 
 def sanitize_message(message: str, *hidden: str) -> str:
-    """What a store has said, as one short line without these texts."""
+    """Return a store's message as one short line, with the `hidden` texts redacted."""
     for each in sorted(filter(None, hidden), key=len, reverse=True):
         message = message.replace(each, "…")
     line = "".join(char for char in " ".join(message.split()) if char.isprintable())

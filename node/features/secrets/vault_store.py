@@ -1,10 +1,11 @@
-"""`vault:` stores: Vault and OpenBao. The node has no login there: each read is one of the step, by its token.
+"""`vault:` secret stores: Vault and OpenBao. The node has no login; each read logs in with the step's token.
 
     log in ──► which engine is it? ──► kv: read, log out
-                                  └──► others: shorten the login's life, read ──► renew both … log out
+                                  └──► others: shorten the login's TTL, read ──► renew both … log out
 
-Vault ends the leases of a login with it. So a node that dies leaves nothing for longer than `lease_s`, and logging out
-gives all back. Imported only where such a store is declared: hvac is an extra.
+Vault revokes a login's leases when the login ends. Logging out therefore revokes everything, and the leases of a
+crashed node last at most `lease_s`. This module is imported only if such a store is declared, because hvac is an
+optional dependency.
 """
 
 from __future__ import annotations
@@ -35,10 +36,10 @@ from node.worker.broker.secret_stores import VaultStore, fill_placeholders
 log = logging.getLogger("thaiyyal.secrets")
 
 renewals_max: Final = 16
-"""Requests of one store that renew or give back, at once; further ones wait."""
+"""The maximum number of concurrent renewals and revocations for one store. Further ones wait."""
 
 _KV: Final = ("kv", "generic")
-_RETRYABLE_STATUSES: Final = (408, 412, 429, 472, 473)  # beside 5xx: a standby that is behind, a quota
+_RETRYABLE_STATUSES: Final = (408, 412, 429, 472, 473)  # besides 5xx: a lagging standby, or a quota
 _KEYS_UNREACHABLE: Final = (
     "fetching keys",
     "error fetching jwks",
@@ -48,7 +49,7 @@ _KEYS_UNREACHABLE: Final = (
 
 
 class VaultStoreReader:
-    """See store.Store."""
+    """A `SecretStoreReader` for Vault and OpenBao."""
 
     decides_by_step = True
     wants_token = True
@@ -108,16 +109,16 @@ class VaultStoreReader:
 
 
 class _Lease:
-    """A login, and what it has leased. It is in memory only."""
+    """A Vault login and the secret that it leased. It exists only in memory."""
 
     def __init__(self, store: VaultStoreReader, token: str, is_renewable: bool) -> None:
         self._store = store
         self._token = token
-        self._is_renewable = is_renewable  # a batch token is not, and cannot log out
-        self.id = ""  # of what can be renewed
+        self._is_renewable = is_renewable  # a batch token can be neither renewed nor revoked
+        self.id = ""  # the lease id, if the lease is renewable
 
     def renew(self, session: _VaultSession) -> float:
-        """Both end `lease_s` from now, also where that is sooner than before. What was granted."""
+        """Make the login and the lease expire in `lease_s`, even if that shortens them. Return the granted seconds."""
         seconds = self._store.config.lease_s
         granted = [seconds]
         if self._is_renewable:
@@ -179,14 +180,14 @@ class _RejectPlainHttp(requests.adapters.HTTPAdapter):
 
 
 class _VaultSession:
-    """Requests of one thread. Nothing of the node's environment counts: no VAULT_TOKEN, no proxy, no .netrc."""
+    """An HTTP session for one thread. It ignores the node's environment: VAULT_TOKEN, proxies and .netrc."""
 
     def __init__(self, config: VaultStore, token: str = "") -> None:
         self._config = config
         self._session = requests.Session()
         self._session.trust_env = False
         self._session.verify = config.ca_file or True
-        if config.address.lower().startswith("https:"):  # a standby leads on, and the tokens would go along
+        if config.address.lower().startswith("https:"):  # a standby's redirect must not expose the tokens
             self._session.mount("http://", _RejectPlainHttp())
         self._adapter = hvac.adapters.RawAdapter(
             base_uri=config.address,
@@ -220,11 +221,11 @@ class _VaultSession:
         return login
 
     def log_out(self) -> None:
-        with contextlib.suppress(StoreOutage, ThaiyyalError):  # then the login ends by its time
+        with contextlib.suppress(StoreOutage, ThaiyyalError):  # on failure, the login simply expires
             self.request("POST", "auth/token/revoke-self")
 
     def request(self, method: str, path: str, **fields: Any) -> dict[str, Any]:
-        """Raises StoreAway, SecretDenied, SecretMissing, SecretUnusable."""
+        """Send a request and return its JSON. Raises StoreOutage, SecretDenied, SecretMissing or SecretUnusable."""
         is_secret_path = not path.startswith(("auth/", "sys/"))
         try:
             response = self._adapter.request(method, f"v1/{path}", json=fields or None)
@@ -233,7 +234,7 @@ class _VaultSession:
             raise StoreOutage(text, is_whole=not is_secret_path) from None
         except requests.exceptions.SSLError:
             raise StoreOutage("has no certificate that this node trusts (`ca_file`)", is_whole=True) from None
-        except OSError:  # those of requests too
+        except OSError:  # includes the exceptions of `requests`
             raise StoreOutage("cannot be reached", is_whole=True) from None
         status = response.status_code
         try:
@@ -241,7 +242,7 @@ class _VaultSession:
         except (ValueError, RecursionError):
             body = None
         if not isinstance(body, dict):
-            if is_secret_path and status == 200:  # as `pki/ca/pem` does
+            if is_secret_path and status == 200:  # for example `pki/ca/pem`
                 raise SecretUnusable("what is at that path has no fields: Vault gives it as a file")
             raise StoreOutage(f"answers {status}, and not as Vault does", is_whole=True)
         if 200 <= status < 300:
@@ -250,9 +251,8 @@ class _VaultSession:
         message = message.removeprefix("1 error occurred: * ")
         if status == 503 and "sealed" in message:
             raise StoreOutage("is sealed", is_whole=True)
-        if (
-            status >= 500 or status in _RETRYABLE_STATUSES
-        ):  # 500: of what stands behind one engine, such as its database
+        # 500 affects one engine only, for example its database
+        if status >= 500 or status in _RETRYABLE_STATUSES:
             raise StoreOutage(f"answers {status}: {message}", is_whole=status > 500)
         if status == 404:
             raise SecretMissing(message or "there is nothing at that path")
@@ -267,7 +267,10 @@ def _required_object(body: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def _kv2_path(path: str, mount: dict[str, Any]) -> str:
-    """Written as for `vault kv get`, or with the `data/` of the API. A namespace may stand before the mount."""
+    """Return the API path of a KV version 2 secret.
+
+    `path` may be written as for `vault kv get`, or with the API's `data/`. A namespace may precede the mount.
+    """
     before, at, rest = f"/{path}".partition(f"/{mount.get('path')}")
     if not rest:
         raise SecretMissing("that is an engine, and no secret in it")
@@ -275,7 +278,7 @@ def _kv2_path(path: str, mount: dict[str, Any]) -> str:
 
 
 def _is_system_path(path: str, mount: dict[str, Any]) -> bool:
-    """Also behind the name of a namespace."""
+    """Return whether a path is one of Vault's system paths, even inside a namespace."""
     at = str(mount.get("path"))
     before = f"/{path}/".partition(f"/{at}")[0]
     return not VAULT_SYSTEM_MOUNTS.isdisjoint([at.split("/")[0], *before.split("/")])

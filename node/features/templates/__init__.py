@@ -1,5 +1,6 @@
-"""Catalogues of templates, the gallery that they make, and workflows that are made from them.
+"""Template catalogues, the gallery, and workflows that are created from templates.
 
-`gallery.py` gives a caller templates. A catalogue comes in by `renewing.py`, which has a process (`fetching.py`) read
-and check it. `using/` tries templates, and makes and updates workflows.
+Start with `gallery.py`, which looks up the templates that a caller can see. `catalogue_sync.py` adds and refreshes
+catalogues, using a subprocess (`fetch_process.py`) to fetch and verify them. `format/` defines the file formats.
+`instantiation/` tests templates and creates and updates workflows. `publishing/` supports `templates publish`.
 """

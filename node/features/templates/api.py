@@ -1,4 +1,7 @@
-"""/v1/catalogues and /v1/templates. Handlers import what they need: a node at which nobody asks has none of it."""
+"""The routes under /v1/catalogues and /v1/templates.
+
+Handlers import their dependencies lazily, so a node that gets no such requests never loads them.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ from node.features.templates.publishing.api import PUBLISHING_SCHEMAS, find_secr
 from node.features.templates.queries import CatalogueListing, RemoveCatalogueMutation
 from node.features.templates.state import BUILT_IN
 
-# Routes, which are looked for here.
+# Re-exported because routes are discovered in this module.
 __all__ = [
     "find_secrets",
     "get_drawn_sample",
@@ -61,19 +64,25 @@ SCHEMAS: Final[dict[str, Json]] = {**render.SCHEMAS, **INSTANTIATION_SCHEMAS, **
 
 part_bytes_max: Final = 32 * 1024 * 1024
 parts_max: Final = 12
-"""Together they hold a catalogue that is at all its limits."""
+"""The limit on parts per upload, which is enough for a catalogue of the maximum size."""
 query_chars_max: Final = 500
-_PART_RETENTION_S: Final = 86_400.0  # others may have to agree first
+_PART_RETENTION_S: Final = 86_400.0  # a change request may have to be approved first
 _PAGE: Final = 50
 
 _Parts = Annotated[list[Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]], Meta(max_length=parts_max)]
 
 
 class CatalogueBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/catalogues`. `source`: an address of Git or HTTP; with `folder`, what people call that. `folder`: the
-    parts of its zip file, from `POST /v1/catalogue-parts`. `key`: the public key of its signer; only a folder may lack
-    one. `ref`: a tag, a branch or a commit. `connection`: one of type http, with the login. `cluster`: for all tenants.
-    `every_s`: between two looks for a new state."""
+    """The body of `POST /v1/catalogues`.
+
+    - `source`: a Git or HTTP URL. With `folder`, a display name for the folder.
+    - `folder`: the parts of the folder's zip file, from `POST /v1/catalogue-parts`.
+    - `key`: the signer's public key. It is optional only for a folder.
+    - `ref`: a Git tag, branch or commit.
+    - `connection`: a connection of type http that holds the credentials.
+    - `cluster`: make the catalogue available to all tenants.
+    - `every_s`: the seconds between checks for updates.
+    """
 
     name: Annotated[str, Meta(max_length=200)]
     source: Annotated[str, Meta(max_length=1000)] = ""
@@ -86,7 +95,10 @@ class CatalogueBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class CatalogueRefreshBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/catalogues/{name}/refresh`. `folder`: as when it was added, for one that is a folder."""
+    """The body of `POST /v1/catalogues/{name}/refresh`.
+
+    For a catalogue that was added as a folder, `folder` lists the parts of the new zip file.
+    """
 
     folder: _Parts = []
 
@@ -109,7 +121,7 @@ class CatalogueRefreshBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource="Some",
 )
 async def list_templates(call: Call) -> AnyReply:
-    """Search the catalogues: cards, the best first, and how many have each system and tag."""
+    """Search for templates. Returns the best matches first, with counts per system and tag."""
     from node.features.templates.gallery_pages import TemplateFilter, search_response
 
     given = call.query()
@@ -136,7 +148,10 @@ async def list_templates(call: Call) -> AnyReply:
     resource="Some",
 )
 async def get_template(call: Call) -> AnyReply:
-    """A template with its workflow, README, parameters and samples. The catalogue `-` is whichever has it."""
+    """Get a template with its workflow, README, parameters and samples.
+
+    Use `-` as the catalogue to look in all catalogues.
+    """
     from node.features.templates.gallery_pages import template_response
 
     call.query()
@@ -152,7 +167,7 @@ async def get_template(call: Call) -> AnyReply:
     resource="Some",
 )
 async def list_catalogues(call: Call) -> AnyReply:
-    """The built-in one, then those of the cluster and of the tenant by name."""
+    """List the catalogues: the built-in one, then those of the cluster and the tenant by name."""
     from node.features.templates.gallery import list_added_catalogues
 
     call.query()
@@ -170,7 +185,7 @@ async def list_catalogues(call: Call) -> AnyReply:
     resource="Some",
 )
 async def get_catalogue(call: Call) -> AnyReply:
-    """A catalogue, why templates of it are left out, and its files under `packages/`."""
+    """Get a catalogue, with its invalid templates and its files under `packages/`."""
     call.query()
     return Reply(as_json(await _catalogue_details(call, call.parameters["name"])))
 
@@ -185,7 +200,7 @@ async def get_catalogue(call: Call) -> AnyReply:
     resource="Some",
 )
 async def get_catalogue_file(call: Call) -> AnyReply:
-    """A wheel or a lock that came with a catalogue."""
+    """Download a wheel or lock file from a catalogue."""
     from node.features.templates.gallery import read_package_file
 
     call.query()
@@ -201,7 +216,7 @@ async def get_catalogue_file(call: Call) -> AnyReply:
                     yield chunk
 
     stream = parts()
-    await anext(stream)  # what goes wrong before the first chunk is told by a status
+    await anext(stream)  # so that errors before the first chunk become an HTTP status
     return StreamReply(stream, content_type="application/octet-stream")
 
 
@@ -216,7 +231,7 @@ async def get_catalogue_file(call: Call) -> AnyReply:
     is_node_local=True,
 )
 async def add_catalogue(call: Call) -> AnyReply:
-    """Fetch a catalogue, check it, and pin its key. One for the whole cluster needs an admin of that."""
+    """Add a catalogue: fetch it, verify it and pin its key. A cluster-wide one requires a cluster admin."""
     from node.features.templates.sources import parse_catalogue_source
 
     body = await call.read(CatalogueBody)
@@ -243,7 +258,7 @@ async def add_catalogue(call: Call) -> AnyReply:
     is_node_local=True,
 )
 async def refresh_catalogue(call: Call) -> AnyReply:
-    """Read it again, with every file. Where that is refused, the last good state stays in use."""
+    """Fetch all files of a catalogue again. If they are rejected, the last valid edition stays in use."""
     body, listed = await call.read(CatalogueRefreshBody), await _modifiable_catalogue(call)
     source = listed.row.source
     if source.kind == "folder" and not body.folder:
@@ -267,7 +282,7 @@ async def refresh_catalogue(call: Call) -> AnyReply:
     row="catalogues name",
 )
 async def remove_catalogue(call: Call) -> AnyReply:
-    """Forget a catalogue, with its key and its number. Workflows that were made from it stay."""
+    """Remove a catalogue with its pinned key and edition number. Workflows created from it remain."""
     call.query()
     listed = await _modifiable_catalogue(call)
     await call.call_leader(RemoveCatalogueMutation(listed.owner, listed.name, listed.row.revision))
@@ -286,7 +301,7 @@ async def remove_catalogue(call: Call) -> AnyReply:
     is_audited=True,
 )
 async def put_catalogue_part(call: Call) -> AnyReply:
-    """Store up to 32 MiB of the zip file of a folder for a day, for the field `folder`."""
+    """Upload up to 32 MiB of a folder's zip file, for use in the `folder` field within a day."""
     from node.features.templates.storage import store_file
 
     call.query()
@@ -308,7 +323,7 @@ async def put_catalogue_part(call: Call) -> AnyReply:
 
 
 def _service_for_fetching(call: Call) -> TemplateService:
-    """Of a node that may fetch. Raises RequestInvalid, Conflict."""
+    """Return the template service if this node may fetch catalogues. Raises `RequestInvalid` or `Conflict`."""
     service = call.node.service(TemplateService)
     if service.node.coordinator is None:
         text = "a worker fetches no catalogues: ask a node that may vote (`thaiyyal-node members` shows them)"
@@ -318,7 +333,10 @@ def _service_for_fetching(call: Call) -> TemplateService:
 
 
 async def _modifiable_catalogue(call: Call) -> CatalogueListing:
-    """That of the path. Raises NotFound, Conflict, Forbidden."""
+    """Return the catalogue named in the path, if the caller may change it.
+
+    Raises `NotFound`, `Conflict` or `Forbidden`.
+    """
     from node.features.templates.gallery import catalogue_not_found, list_added_catalogues
 
     name = call.parameters["name"]

@@ -1,4 +1,4 @@
-"""Catalogues on one node. The leader looks for new states of those that have an address."""
+"""The template service of a node. On the leader, it polls remote catalogues for new editions."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ POLL_INTERVAL_S: Final = 30.0
 
 
 class TemplateService(BackgroundService):
-    """Until somebody asks for a template, it has imported nothing and holds nothing."""
+    """Owns the node's template components, each of which is imported and created on first use."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
@@ -34,37 +34,37 @@ class TemplateService(BackgroundService):
 
     @cached_property
     def manifests(self) -> CatalogueManifestCache:
-        """What the gallery reads."""
+        """The cache of catalogue manifests that the gallery reads."""
         from node.features.templates.storage import CatalogueManifestCache
 
         return CatalogueManifestCache(self.node.payloads)
 
     @cached_property
     def syncer(self) -> CatalogueSyncer:
-        """What fetches."""
+        """The component that fetches and stores catalogues."""
         from node.features.templates.catalogue_sync import CatalogueSyncer
 
         return CatalogueSyncer(self.node)
 
     @cached_property
     def filling(self) -> TemplateJobRunner:
-        """What fills in and merges templates."""
+        """The client of the subprocess that fills in and merges templates."""
         from node.features.templates.instantiation.job_runner import TemplateJobRunner
 
         return TemplateJobRunner()
 
     async def close(self) -> None:
-        """See Part."""
+        """Stop the subprocess, if it was started."""
         if "filling" in vars(self):
             await self.filling.close()
 
     async def run(self) -> None:
-        """See Part."""
+        """Periodically stop an idle subprocess and poll the catalogues that are due."""
         while True:
             await asyncio.sleep(POLL_INTERVAL_S)
             if "filling" in vars(self):
                 await self.filling.stop_if_idle()
-            with suppress(ThaiyyalError):  # the next look, or the next leader, does it
+            with suppress(ThaiyyalError):  # the next poll or the next leader retries
                 while due := self._next_due():
                     await self.syncer.poll(due)
 
@@ -78,7 +78,11 @@ class TemplateService(BackgroundService):
 
 
 def due_for_refresh(rows: Sequence[CatalogueListing], now: float) -> list[CatalogueListing]:
-    """Those whose time has come. Owners take turns, however many slow ones each has; of one, the longest wait first."""
+    """Return the catalogues that are due for polling, in a fair order.
+
+    Owners take turns, no matter how many slow catalogues each has. For one owner, the catalogue that has waited longest
+    comes first.
+    """
     fetched = sorted(
         (each for each in rows if each.row.source.kind != "folder"), key=lambda each: each.row.checked_at
     )

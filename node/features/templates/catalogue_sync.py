@@ -1,5 +1,8 @@
-"""From a source to a state of a catalogue that the cluster keeps: a process fetches and checks it, this node stores
-what has passed as payloads, and the leader is told."""
+"""Adds and refreshes catalogues.
+
+A subprocess fetches and verifies the source. This node then stores the verified content as payloads and reports it to
+the leader.
+"""
 
 from __future__ import annotations
 
@@ -47,11 +50,14 @@ from node.framing import encode_frame
 log = logging.getLogger(__name__)
 
 fetch_s_max: Final = 600.0
-"""For fetching and checking one catalogue."""
+"""The time limit for fetching and verifying one catalogue."""
 fetches_max: Final = 2
-"""At once on one node, and one of each owner: a server that drips keeps only the tenant waiting that has named it."""
+"""The limit on concurrent fetches per node.
+
+Each owner runs one fetch at a time, so a slow server only delays the tenant that uses it.
+"""
 waiting_max: Final = 8
-"""That run or wait; one more is refused."""
+"""The limit on running and queued fetches. Further ones are rejected."""
 waiting_of_owner_max: Final = 4
 REFUSED: Final = "catalogue_refused"
 _PROBLEM_CHARS_MAX: Final = 1000
@@ -60,23 +66,28 @@ _decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
 
 
 class CatalogueSyncer:
-    """One for each node. `parts`: payloads of `sender`, a tenant, that make the zip file of a folder."""
+    """Runs the catalogue fetches of one node.
+
+    In its methods, `parts` names the payloads of the tenant `sender` that make up an uploaded folder's zip file.
+    """
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
         self._slots = asyncio.Semaphore(fetches_max)
-        self._waiting: list[str] = []  # their owners
+        self._waiting: list[str] = []  # the owner of each running or queued fetch
         self._owner_locks: dict[str, asyncio.Lock] = {}
 
     def is_busy_for(self, owner: str) -> bool:
-        """Would another fetch wait for one of theirs?"""
+        """Return whether the owner already has a running or queued fetch."""
         return owner in self._waiting
 
     async def add(
         self, owner: str, name: str, source: CatalogueSource, parts: Sequence[str], *, by: str
     ) -> None:
-        """A source of the kind `http` is tried as Git first. Raises RequestInvalid, Conflict, Overloaded and what the
-        payload store does."""
+        """Fetch a new catalogue and add it to the cluster. A source of kind `http` is tried as Git first.
+
+        Raises `RequestInvalid`, `Conflict`, `Overloaded`, or an error of the payload store.
+        """
         if why := await self._node.call_leader(CheckCanAddCatalogue(owner, name)):
             raise Conflict(why)
         try:
@@ -89,7 +100,10 @@ class CatalogueSyncer:
         await self._node.call_leader(AddCatalogueMutation(owner, name, row))
 
     async def refresh(self, listed: CatalogueListing, parts: Sequence[str], *, sender: str) -> None:
-        """Every file is read. Raises as `add`; the catalogue then says why."""
+        """Fetch every file of the catalogue again.
+
+        Raises the same errors as `add`. The reason for a rejection is also recorded on the catalogue.
+        """
         async with self._fetch_slot(listed.owner):
             problem, _ = await self._renew(listed, parts, sender, is_brief=False)
         if problem:
@@ -97,7 +111,10 @@ class CatalogueSyncer:
             raise RequestInvalid(text, code=REFUSED)
 
     async def poll(self, listed: CatalogueListing) -> None:
-        """Its time has come. Raises ThaiyyalError, unless its row has been told."""
+        """Check a catalogue that is due for a new edition.
+
+        Raises `ThaiyyalError` if the result could not be recorded in the catalogue's row.
+        """
         is_brief = not listed.row.problem and time.time() < listed.row.taken.edition.expires_at
         async with self._fetch_slot(listed.owner):
             problem, is_new = await self._renew(listed, (), listed.owner, is_brief=is_brief)
@@ -113,7 +130,7 @@ class CatalogueSyncer:
     async def _renew(
         self, listed: CatalogueListing, parts: Sequence[str], sender: str, *, is_brief: bool
     ) -> tuple[str, bool]:
-        """(its problem, is something new?)"""
+        """Fetch the catalogue, record the result, and return (problem, whether the content changed)."""
         key, current, problem = (listed.owner, listed.name, listed.row.revision), listed.row.taken, ""
         try:
             found = await self._fetch(
@@ -157,7 +174,10 @@ class CatalogueSyncer:
         *,
         is_brief: bool,
     ) -> tuple[Kind, StoredEdition] | None:
-        """None: nothing is new. Raises CatalogueRefused, ThaiyyalError."""
+        """Fetch and store the catalogue, or return None if it is unchanged.
+
+        Raises `CatalogueRefused` or `ThaiyyalError`.
+        """
         egress = CatalogueEgress(self._node, name, source)
         files = self._node.payloads.spool.absolute() / secrets.token_hex(16)
         try:
@@ -248,7 +268,7 @@ async def _fetch_in_subprocess(
 
 
 def _write_manifest(path: Path, chunks: list[str], packages: list[PackageFile]) -> None:
-    """Of the contents that the file has, and in their place; they are not decoded for it."""
+    """Replace the table of contents in the file with a manifest that embeds it, without decoding it."""
     manifest = {"contents": msgspec.Raw(path.read_bytes()), "pieces": chunks, "packages": packages}
     path.write_bytes(msgspec.msgpack.encode(manifest))
 

@@ -1,4 +1,7 @@
-"""Where the fetch of a catalogue may connect, and its login. The door judges it as an `http` step of its tenant."""
+"""The egress policy and credentials of a catalogue fetch.
+
+The access broker treats the fetch as an `http` step of the catalogue's tenant.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +23,11 @@ from node.worker.data_protection.redaction import Redactor, iter_secret_parts
 from node.worker.messages import SegmentKind, Task, TaskFrame
 
 WORKFLOW: Final = "templates:catalogues"
-"""What rules call those that fetch; each is a step of it, by the name of its catalogue."""
+"""The workflow name that policies see for catalogue fetches. The step name is the catalogue's name."""
 
 
 class CatalogueEgress:
-    """Of one fetch."""
+    """Authorizes the network access of one fetch and supplies its credentials."""
 
     def __init__(self, node: NodeContext, name: str, source: CatalogueSource) -> None:
         self._name = name
@@ -39,19 +42,18 @@ class CatalogueEgress:
         self._visit.workflow = WORKFLOW
         self._secrets: dict[str, str] = {}
         language = node.worker.language
-        self.rules = (
-            allow_private_addresses(language) if source.connection else language
-        )  # the gate judges each hop
+        # each hop is still checked in `admit`
+        self.rules = allow_private_addresses(language) if source.connection else language
 
     async def auth_headers(self) -> dict[str, str]:
-        """The headers of its connection. Raises CatalogueRefused, Unavailable."""
+        """Return the headers of the catalogue's connection. Raises `CatalogueRefused` or `Unavailable`."""
         source = self._source
         if source.kind == "folder":
             return {}
         if not self.rules.allow_http:
             text = f"HTTP requests are not allowed on node {self._node.node_id}: start it with --allow-http"
             raise CatalogueRefused(f"{text}, or add a copy of the catalogue as a folder")
-        await self._node.vault.catch_up(source.tenant)  # for its rules, too
+        await self._node.vault.catch_up(source.tenant)  # also updates the tenant's egress policy
         if not source.connection:
             return {}
         try:
@@ -68,7 +70,7 @@ class CatalogueEgress:
         return dict(headers)
 
     async def admit(self, request: FetchConnectRequest) -> FetchConnectDecision:
-        """By the rules of the tenant and of the node, before and after the name is looked up."""
+        """Check a destination against the tenant's and the node's policies, before and after DNS resolution."""
         try:
             destination = format_endpoint(request.host, request.port)
         except HostInvalid as error:
@@ -83,9 +85,9 @@ class CatalogueEgress:
             return FetchConnectDecision([], f"the node does not reach {destination}: {error.message}")
 
     def redact(self, text: str) -> str:
-        """Without the secrets of its connection, which a server may repeat."""
+        """Remove the connection's secrets from the text, because a server may echo them."""
         return Redactor(tuple(iter_secret_parts(self._source.connection, self._secrets))).text(text)
 
     def close(self) -> None:
-        """The fetch has ended."""
+        """Release the access that was granted for the fetch."""
         self._visit.end()

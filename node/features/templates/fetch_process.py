@@ -1,7 +1,7 @@
-"""The process that fetches and checks one catalogue for a node, and ends: a job on stdin, how it has ended on stdout.
+"""A one-shot subprocess that fetches and verifies a catalogue. It reads a job on stdin and replies on stdout.
 
-All that strangers have written is worked through here, with bounds on memory and time. The index is believed only after
-its signature, and a file only after its hash.
+All untrusted content is processed here, under memory and time limits. The index is trusted only after its signature is
+verified, and a file only after its hash is.
 """
 
 from __future__ import annotations
@@ -62,14 +62,14 @@ ConnectAuthorizer = Callable[[FetchConnectRequest], FetchConnectDecision]
 
 
 class CatalogueFileSource(Protocol):
-    """Where a catalogue lies."""
+    """A source of catalogue files: a zip file, an HTTP server or a Git commit."""
 
     def read(self, paths: Iterable[str], take: Callable[[str, bytes | None], None]) -> None:
-        """In any order. None: there is no such file. Raises CatalogueRefused."""
+        """Call `take` for each path in any order, with None for a missing file. Raises `CatalogueRefused`."""
 
 
 class _UploadedZip:
-    """A folder that came with the request, as a zip file."""
+    """A catalogue folder that was uploaded as a zip file."""
 
     def __init__(self, archive: zipfile.ZipFile) -> None:
         self._archive = archive
@@ -124,7 +124,10 @@ def _verify_and_pack(
     commit: str = "",
     unlisted: Iterable[str] = (),
 ) -> CatalogueFetched | CatalogueUnchanged:
-    """`unlisted`: what counts where there is neither key nor index."""
+    """Verify the catalogue and write its packed form to the job's files.
+
+    `unlisted` gives the paths to read if there is neither a key nor an index.
+    """
     index = _read_verified_index(job, files)
     if index is not None and job.known is not None:
         edition = edition_of(index.files, index)
@@ -176,7 +179,7 @@ def _read_verified_index(job: CatalogueFetchJob, files: CatalogueFileSource) -> 
 
 
 class _VerifiedFiles:
-    """The files that have passed. Wheels go to the disk at once."""
+    """Verifies and collects catalogue files. Wheels are written to disk immediately."""
 
     def __init__(self, job: CatalogueFetchJob, index: CatalogueIndex | None) -> None:
         self._job = job
@@ -212,7 +215,7 @@ def _authorize_connect(request: FetchConnectRequest) -> FetchConnectDecision:
 def run_fetch_job(
     job: CatalogueFetchJob, authorize: ConnectAuthorizer
 ) -> CatalogueFetched | CatalogueUnchanged | CatalogueFetchFailed:
-    """What has passed is left in its files."""
+    """Run the job and return its result. The verified content is left in the job's files."""
     try:
         return _fetch(job, authorize)
     except CatalogueRefused as error:
@@ -226,9 +229,9 @@ def run_fetch_job(
 
 
 def main() -> None:
-    """Its argument is the id of the node's process."""
+    """Run one job. The command-line argument is the PID of the node."""
     confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=memory_bytes_max, open_files_max=256)
-    os.nice(5)  # steps of executions, and the node itself, go first
+    os.nice(5)  # workflow steps and the node itself have priority
     logging.disable()
     write_to_node(FetchProcessReady())
     write_to_node(

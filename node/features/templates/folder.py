@@ -1,4 +1,7 @@
-"""A catalogue on this disk: for the built-in one, and for commands. A node reads no folder that a caller names."""
+"""Reads catalogues from the local disk, for the built-in catalogue and for CLI commands.
+
+A node never reads a folder that a caller names.
+"""
 
 from __future__ import annotations
 
@@ -17,20 +20,23 @@ from node.features.templates.format.index import (
     files_max,
 )
 
-# In a wheel it lies here (pyproject.toml), in a checkout at the top.
+# The catalogue is next to this file in a wheel (see pyproject.toml), and at the top level in a checkout.
 _BUILT_IN_FOLDERS: Final = (Path(__file__).parent / "built-in", Path(__file__).parents[3] / "templates")
 _IGNORED_NAMES: Final = frozenset({"__pycache__", "Thumbs.db", "desktop.ini"})
 _TEMPLATE_FILES: Final = ("template.json", "workflow.json")
 
 
 def built_in_files() -> dict[str, bytes]:
-    """By their paths in the catalogue. Blocks."""
+    """Return the files of the built-in catalogue by path. Blocks on disk I/O."""
     return next((dict(read_catalogue_files(place)) for place in _BUILT_IN_FOLDERS if place.is_dir()), {})
 
 
 def read_catalogue_files(folder: Path) -> Iterator[tuple[str, bytes]]:
-    """Those of its templates, and those under `packages/`. Whatever begins with a dot is passed over, and so are
-    folders with neither template.json nor workflow.json. Raises CatalogueRefused, OSError."""
+    """Yield (path, content) for the files of all templates and those under `packages/`.
+
+    Skips names that start with a dot, and folders with neither template.json nor workflow.json. Raises
+    `CatalogueRefused` or `OSError`.
+    """
     paths: list[str] = []
     for top in sorted(folder.iterdir()):
         if _is_included(top) and (
@@ -41,7 +47,7 @@ def read_catalogue_files(folder: Path) -> Iterator[tuple[str, bytes]]:
 
 
 def read_template_files(folder: Path, name: str) -> dict[str, bytes]:
-    """Of one template, by their paths within it. Raises CatalogueRefused, OSError."""
+    """Return one template's files, keyed by their paths in its folder. Raises `CatalogueRefused` or `OSError`."""
     paths: list[str] = []
     _collect(folder, folder / name, paths)
     return {path.partition("/")[2]: content for path, content in _read(folder, paths)}
@@ -57,7 +63,7 @@ def _read(folder: Path, paths: list[str]) -> Iterator[tuple[str, bytes]]:
 
 
 def read_file(folder: Path, path: str) -> bytes:
-    """`path` has been checked. Raises CatalogueRefused, OSError."""
+    """Read a regular file at an already validated path. Raises `CatalogueRefused` or `OSError`."""
     file = folder
     for part in path.split("/"):
         file /= part
@@ -73,7 +79,7 @@ def read_file(folder: Path, path: str) -> bytes:
 
 
 def symlink_error(path: str) -> CatalogueRefused:
-    """The same words for a folder and for Git."""
+    """Return the error for a symbolic link in a folder or in a Git repository."""
     return CatalogueRefused(f"{path} is a link, and a catalogue has none: put there what it leads to")
 
 
@@ -85,7 +91,7 @@ def _collect(folder: Path, place: Path, paths: list[str]) -> None:
         paths.append(path)
         return
     for each in sorted(filter(_is_included, place.iterdir())):
-        if len(paths) <= files_max:  # one more is refused
+        if len(paths) <= files_max:  # one file over the limit is enough to reject the catalogue
             _collect(folder, each, paths)
 
 

@@ -1,8 +1,8 @@
-"""The templates that a caller sees: the built-in ones, those of the cluster's catalogues and of their tenant's.
+"""Looks up the templates that a caller can see: built-in, cluster-wide, and those of their tenant.
 
     found = await template_for(call, "team", "orders-to-sheet")
 
-Every function raises Unavailable where the leader or a payload is out of reach; the built-in catalogue needs neither.
+The lookups raise `Unavailable` if the leader or a payload is unreachable. The built-in catalogue needs neither.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ if TYPE_CHECKING:
     from node.api.server import Call
 
 ANY: Final = "-"
-"""In the place of a catalogue: the one that has a template of this name."""
-_SUGGESTION_CANDIDATES_MAX: Final = 500  # names that one with a typo is compared with
+"""The catalogue name that stands for whichever catalogue has the template."""
+_SUGGESTION_CANDIDATES_MAX: Final = 500  # names compared with a misspelled one
 
 
 @dataclass(frozen=True, slots=True)
 class LoadedCatalogue:
-    """A catalogue. `listed` None: the built-in one."""
+    """A catalogue with its manifest in memory. `listed` is None for the built-in catalogue."""
 
     name: str
     listed: CatalogueListing | None
@@ -41,38 +41,41 @@ class LoadedCatalogue:
 
     @property
     def signer(self) -> dict[str, str] | None:
-        """See `signer_of`."""
+        """The fingerprint and comment of the catalogue's key, or None if it is unsigned."""
         return signer_of(self.listed)
 
 
 @dataclass(frozen=True, slots=True)
 class GalleryTemplate:
-    """A template, and the catalogue that has it. `files`: by their paths within its folder."""
+    """A template and its catalogue. `files` is keyed by path in the template folder."""
 
     files: dict[str, bytes]
     entry: CatalogueEntry
     loaded_catalogue: LoadedCatalogue
 
     def template(self) -> Template:
-        """For a thread or a process: it may be big. Raises NotFound."""
+        """Parse the template. It may be large, so call this in a thread or subprocess. Raises `NotFound`."""
         try:
             return read_template(self.entry.name, self.files)
-        except TemplateInvalid as error:  # another release has taken it
+        except TemplateInvalid as error:  # a different release accepted it
             raise NotFound(f"this version cannot read {self.catalogue}/{self.entry.name}: {error}") from None
 
     @property
     def catalogue(self) -> str:
-        """Its name."""
+        """The name of the template's catalogue."""
         return self.loaded_catalogue.name
 
     @property
     def signer(self) -> dict[str, str] | None:
-        """See `signer_of`."""
+        """The fingerprint and comment of the catalogue's key, or None if it is unsigned."""
         return self.loaded_catalogue.signer
 
 
 async def template_for(call: Call, catalogue: str, name: str) -> GalleryTemplate:
-    """`catalogue` may be ANY. Raises NotFound, and Conflict where several have the name."""
+    """Load a template. `catalogue` may be `ANY`.
+
+    Raises `NotFound`, or `Conflict` if several catalogues have a template with this name.
+    """
     catalogues = await catalogues_for(call, "" if catalogue == ANY else catalogue)
     matches = [(each, entry) for each in catalogues if (entry := each.manifest.entry(name))]
     if not matches:
@@ -90,7 +93,7 @@ async def template_for(call: Call, catalogue: str, name: str) -> GalleryTemplate
 
 
 async def current_entry(call: Call, catalogue: str, name: str) -> CatalogueEntry | None:
-    """Its `version`, `hash` and `withdrawn`, from memory. None: the caller has no such catalogue or template."""
+    """Return the template's cached entry, or None if the caller has no such catalogue or template."""
     try:
         loaded = await catalogue_for(call, catalogue)
     except NotFound:
@@ -99,7 +102,7 @@ async def current_entry(call: Call, catalogue: str, name: str) -> CatalogueEntry
 
 
 async def read_package_file(call: Call, catalogue: str, file: str) -> AsyncGenerator[bytes, None]:
-    """Its chunks. Raises NotFound."""
+    """Return the chunks of a file under the catalogue's `packages/`. Raises `NotFound`."""
     loaded = await catalogue_for(call, catalogue)
     found = next((each for each in loaded.manifest.packages if each.file == file), None)
     if found is None or loaded.listed is None:
@@ -108,14 +111,14 @@ async def read_package_file(call: Call, catalogue: str, file: str) -> AsyncGener
 
 
 async def catalogue_for(call: Call, name: str) -> LoadedCatalogue:
-    """Raises NotFound."""
+    """Load the named catalogue. Raises `NotFound`."""
     if not name:
         raise catalogue_not_found(name)
     return (await catalogues_for(call, name))[0]
 
 
 async def catalogues_for(call: Call, only: str = "") -> list[LoadedCatalogue]:
-    """The built-in one last. Raises NotFound for `only`."""
+    """Load the caller's catalogues, the built-in one last. Raises `NotFound` if `only` names an unknown one."""
     manifests = call.node.service(TemplateService).manifests
     found = [
         LoadedCatalogue(each.name, each, await manifests.manifest(each.row.taken.head, each.owner))
@@ -130,7 +133,7 @@ async def catalogues_for(call: Call, only: str = "") -> list[LoadedCatalogue]:
 
 
 async def list_added_catalogues(call: Call) -> list[CatalogueListing]:
-    """Without the built-in one."""
+    """Return the catalogues of the cluster and of the caller's tenant, without the built-in one."""
     return (
         await call.call_leader(ListCatalogues(call.caller.tenant))
         if call.node.level() >= TEMPLATES_LEVEL
@@ -139,7 +142,7 @@ async def list_added_catalogues(call: Call) -> list[CatalogueListing]:
 
 
 def catalogue_not_found(name: str) -> NotFound:
-    """The same for another tenant's."""
+    """Return the error for an unknown catalogue. Another tenant's catalogue gives the same error."""
     return NotFound(
         f"there is no catalogue {name[:100]!r}; `thaiyyal-node catalogues list` shows those there are"
     )

@@ -1,4 +1,4 @@
-"""What the gallery answers: a page of cards with facets, and one template."""
+"""Builds the gallery's responses: a page of cards with facets, and the details of one template."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ if TYPE_CHECKING:
     from node.api.server import Call
 
 facets_max: Final = 50
-"""Of each kind: the most frequent."""
+"""The number of values returned per facet. The most frequent ones are chosen."""
 _WITHDRAWN_PENALTY: Final = WORD_SCORE * (query_words_max + 1)
 
 
 class TemplateFilter(NamedTuple):
-    """A template has to have all `systems` and `tags`. `begin`, `end`: of the page."""
+    """A gallery search. A template must have all `systems` and `tags`. `begin` and `end` select the page."""
 
     text: str = ""
     systems: frozenset[str] = frozenset()
@@ -38,13 +38,13 @@ class TemplateFilter(NamedTuple):
 
 
 async def search_response(call: Call, catalogue: str, search_filter: TemplateFilter) -> bytes:
-    """As JSON. Raises NotFound for the catalogue."""
+    """Return a page of search results as JSON. Raises `NotFound` for an unknown catalogue."""
     catalogues, available = await catalogues_for(call, catalogue), await _available_to(call)
     return await asyncio.to_thread(lambda: as_json(search_page(catalogues, available, search_filter)))
 
 
 async def template_response(call: Call, catalogue: str, name: str) -> bytes:
-    """As JSON. Raises as `template_for`."""
+    """Return a template's details as JSON. Raises the same errors as `template_for`."""
     found, available = await template_for(call, catalogue, name), await _available_to(call)
     return await call.server.decode(
         sum(map(len, found.files.values())), lambda: as_json(_template_details(found, available))
@@ -54,7 +54,10 @@ async def template_response(call: Call, catalogue: str, name: str) -> bytes:
 def search_page(
     catalogues: Sequence[LoadedCatalogue], available: frozenset[str], search_filter: TemplateFilter
 ) -> dict[str, Any]:
-    """Those that have all words, or if none has, those that have some: the best first, withdrawn ones last."""
+    """Return a page of the templates that match all words or, if there are none, some of the words.
+
+    The best matches come first, and withdrawn templates last.
+    """
     words, entries = query_words(search_filter.text), [each.manifest.contents.entries for each in catalogues]
     ranks = search([each.manifest.contents.words for each in catalogues], words)
     if search_filter.systems or search_filter.tags or search_filter.only_ready:
@@ -96,8 +99,11 @@ def search_page(
 def _top_matches(
     number: int, entries: list[CatalogueEntry], ranks: dict[int, float], count: int
 ) -> list[tuple[float, int, int]]:
-    """Of one catalogue, to be sorted among those of others. Only these become objects: ten thousand of them for each
-    key that is typed would keep the collector of garbage busy, which stops the whole node."""
+    """Return sort keys for the best `count` matches of one catalogue, to merge with those of other catalogues.
+
+    Tuples are created only for these. Ten thousand per keystroke would trigger garbage collections, which pause the
+    whole node.
+    """
     order = {at: (_WITHDRAWN_PENALTY if entries[at].withdrawn else 0.0) - rank for at, rank in ranks.items()}
     return [(order[at], number, at) for at in sorted(sorted(order), key=order.__getitem__)[:count]]
 
@@ -130,7 +136,7 @@ def _template_details(found: GalleryTemplate, available: frozenset[str]) -> dict
     template = found.template()
     try:
         parameters = parameters_of(template)
-    except TemplateInvalid as error:  # another release has taken it
+    except TemplateInvalid as error:  # a different release accepted it
         raise NotFound(f"this version cannot read {found.catalogue}/{template.name}: {error}") from None
     return _card(found.loaded_catalogue, found.entry, available) | {
         "workflow": template.workflow,

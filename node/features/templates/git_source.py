@@ -1,6 +1,6 @@
-"""One commit of a Git repository, in memory. dulwich speaks the protocol; its requests are those of over_http.py.
+"""Fetches one commit of a Git repository into memory, using dulwich over the client in http_source.py.
 
-Nothing is checked out: no filter, hook or attribute of the repository takes effect.
+Nothing is checked out, so the repository's filters, Git hooks and attributes have no effect.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ from node.features.templates.format.index import CatalogueRefused, wheel_bytes_m
 from node.features.templates.http_source import HttpCatalogueSource
 
 pack_bytes_max: Final = 384 * 1024 * 1024
-"""Of the one commit, as it is sent."""
+"""The size limit of the commit's pack as it is transferred."""
 unpacked_bytes_max: Final = 512 * 1024 * 1024
 objects_max: Final = 250_000
 _REFS_BYTES_MAX: Final = 16 * 1024 * 1024
 _DISCOVERY: Final = "info/refs?service=git-upload-pack"
 _COMMIT: Final = re.compile(r"[0-9a-f]{40}")
 _PIECE_BYTES: Final = 64 * 1024
-_OFS_DELTA, _REF_DELTA = 6, 7  # the kinds of objects that are changes to another (gitformat-pack)
+_OFS_DELTA, _REF_DELTA = 6, 7  # the delta object types (gitformat-pack)
 _OWN_REPOSITORY: Final = "give the catalogue a repository of its own"
 
 
 def is_git(requests: HttpCatalogueSource) -> bool:
-    """Does its address answer as a server of Git does?"""
+    """Return whether the catalogue's URL responds like a Git server."""
     response = requests.send(requests.base + _DISCOVERY, {}, None, _REFS_BYTES_MAX)
     return response.status == 200 and response.headers.get("content-type", "").startswith(
         "application/x-git-"
@@ -44,17 +44,20 @@ def is_git(requests: HttpCatalogueSource) -> bool:
 
 
 class GitCatalogueSource:
-    """Every method raises CatalogueRefused."""
+    """The files of one Git commit. Its methods raise `CatalogueRefused` on failure."""
 
     def __init__(self, requests: HttpCatalogueSource, ref: str, *, unless: str = "") -> None:
-        """`ref`: a tag, a branch or a commit; "": HEAD. `unless`: if it names this commit, nothing is fetched."""
+        """Fetch `ref`, which is a tag, a branch, a commit, or "" for HEAD.
+
+        Nothing is fetched if it points to the commit `unless`.
+        """
         self._objects: dict[bytes, ShaFile] = {}
         self.commit = unless
         try:
             self._fetch(requests, ref, unless.encode())
         except (CatalogueRefused, MemoryError):
             raise
-        except Exception as error:  # what dulwich raises for what a server sends has no common base
+        except Exception as error:  # dulwich's errors for bad server data have no common base class
             detail = f"{type(error).__name__}: {str(error)[:300]}"
             raise CatalogueRefused(
                 f"{ref or 'HEAD'} cannot be fetched from this repository ({detail})"
@@ -62,11 +65,11 @@ class GitCatalogueSource:
 
     @property
     def is_fetched(self) -> bool:
-        """See `unless`."""
+        """False if the fetch was skipped because the ref points to `unless`."""
         return bool(self._objects)
 
     def read(self, paths: Iterable[str], take: Callable[[str, bytes | None], None]) -> None:
-        """None: there is no such file."""
+        """Call `take` for each path, with None for a missing file."""
         for path in paths:
             take(path, self._file(path))
 
@@ -159,8 +162,10 @@ def _resolve_ref(ref: str, refs: Mapping[bytes, bytes]) -> bytes:
 
 
 def check_pack_sizes(pack: bytes) -> None:
-    """Before anything is unpacked: a few bytes may stand for gigabytes. Raises CatalogueRefused, and others for a pack
-    that is damaged."""
+    """Check the unpacked size of a pack before unpacking it, because a few bytes can expand to gigabytes.
+
+    Raises `CatalogueRefused`, or other exceptions if the pack is corrupt.
+    """
     count, at, total = int.from_bytes(pack[8:12]), 12, 0
     if count > objects_max:
         raise CatalogueRefused(f"the commit has {count:,} objects (limit: objects_max): {_OWN_REPOSITORY}")
@@ -172,7 +177,7 @@ def check_pack_sizes(pack: bytes) -> None:
         at = _read_varint(pack, at)[1] if kind == _OFS_DELTA else at + 20 * (kind == _REF_DELTA)
         _check_size(size, total)
         prefix, at = _skip_object(pack, at, size)
-        if kind in (_OFS_DELTA, _REF_DELTA):  # these begin with the sizes before and after
+        if kind in (_OFS_DELTA, _REF_DELTA):  # a delta starts with its source and target sizes
             size = max(size, _read_varint(prefix, _read_varint(prefix, 0)[1])[0])
             _check_size(size, total)
         total += size
@@ -185,7 +190,7 @@ def _check_size(size: int, total: int) -> None:
 
 
 def _read_varint(content: bytes, at: int) -> tuple[int, int]:
-    """Seven bits in each byte, the lowest first; and where it ends."""
+    """Read a little-endian base-128 integer, and return it with the offset after it."""
     number = 0
     for count, byte in enumerate(content[at : at + 10]):
         number |= (byte & 127) << 7 * count
@@ -195,7 +200,7 @@ def _read_varint(content: bytes, at: int) -> tuple[int, int]:
 
 
 def _skip_object(pack: bytes, at: int, size: int) -> tuple[bytes, int]:
-    """How the object that is compressed there begins, and where it ends."""
+    """Return the first bytes of the compressed object at `at`, and the offset after it."""
     unpacker, prefix, step = zlib.decompressobj(), b"", min(size + 64, _PIECE_BYTES)
     while not unpacker.eof:
         piece = pack[at : at + step]

@@ -1,5 +1,4 @@
-"""The requests of the process that fetches: by the client of `http` steps, and where the node has said that they may
-go."""
+"""HTTP access for the fetch subprocess. It uses the client of `http` steps, and only hosts the node allows."""
 
 from __future__ import annotations
 
@@ -14,15 +13,15 @@ from node.language.steps.base import HttpFailed, HttpRequest, HttpResponse
 from node.worker.http_steps.client import AiohttpClient
 
 request_s_max: Final = 300.0
-"""For a wheel or a pack of Git."""
+"""The timeout for downloading a wheel or a Git pack."""
 small_request_s_max: Final = 60.0
 _CONCURRENCY: Final = 8
 _BIG_BYTES: Final = 32 * 1024 * 1024
-_ERROR_PAGE_BYTES: Final = 1024 * 1024  # may stand where a smaller file is missing
+_ERROR_PAGE_BYTES: Final = 1024 * 1024  # an error page may be larger than the missing file
 
 
 class HttpCatalogueSource:
-    """Every method blocks, and raises CatalogueRefused."""
+    """Reads catalogue files over HTTP. Its methods block, and raise `CatalogueRefused` on failure."""
 
     def __init__(
         self,
@@ -38,11 +37,11 @@ class HttpCatalogueSource:
         self.base = job.address.rstrip("/") + "/"
 
     def send(self, url: str, headers: Mapping[str, str], body: bytes | None, bytes_max: int) -> HttpResponse:
-        """Whatever its status."""
+        """Send a request and return the response, whatever its status."""
         return self._runner.run(self._send(url, headers, body, bytes_max))
 
     def read(self, paths: Iterable[str], take: Callable[[str, bytes | None], None]) -> None:
-        """Files below the address, several at once. None: there is no such file."""
+        """Fetch files under the base URL concurrently, and call `take` for each, with None for a missing file."""
         left = iter(paths)
 
         async def work() -> None:
@@ -66,11 +65,11 @@ class HttpCatalogueSource:
         self._runner.run(run_workers())
 
     def close(self) -> None:
-        """Ends its connections."""
+        """Close the HTTP connections."""
         self._runner.run(self._client.close())
 
     def status_error(self, what: str, status: int) -> CatalogueRefused:
-        """Nothing of the answer is told but its status."""
+        """Return the error for an unexpected status. It reveals nothing else about the response."""
         advice = ""
         if status in (401, 403):
             advice = (
@@ -83,9 +82,8 @@ class HttpCatalogueSource:
     async def _send(
         self, url: str, headers: Mapping[str, str], body: bytes | None, size_limit: int
     ) -> HttpResponse:
-        auth_headers = (
-            self._job.headers if url.startswith(self.base) else {}
-        )  # a redirect of Git moves all that follows
+        # after a Git redirect, later requests may go to another host
+        auth_headers = self._job.headers if url.startswith(self.base) else {}
         request = HttpRequest(
             "GET" if body is None else "POST",
             url,

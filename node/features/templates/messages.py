@@ -1,5 +1,7 @@
-"""Between a node and the process that fetches one catalogue (fetching.py). What is big lies in files, whose names begin
-with `Job.files`."""
+"""The messages between a node and the subprocess that fetches a catalogue (fetch_process.py).
+
+Large data is passed in files whose names start with `CatalogueFetchJob.files`.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +20,11 @@ CONTENTS: Final = "contents"
 
 
 class CatalogueFetchJob(Struct, frozen=True, kw_only=True):
-    """`kind` "": Git, if the address answers as that does. `known`, `known_commit`: of the state in use. `is_brief`:
-    while the source names that state, its files are not fetched."""
+    """A request to fetch one catalogue.
+
+    If `kind` is empty, Git is used if the URL responds like a Git server. `known` and `known_commit` identify the
+    edition in use. With `is_brief`, the files are not fetched if the source still has that edition.
+    """
 
     kind: Kind | Literal[""]
     address: str
@@ -35,16 +40,19 @@ class CatalogueFetchJob(Struct, frozen=True, kw_only=True):
     is_brief: bool = False
 
     def file(self, name: str | int) -> str:
-        """FOLDER: one that was sent along. CONTENTS, a number of a piece, `package-N`: what has passed."""
+        """Return the path of one of the job's files.
+
+        `FOLDER` is the uploaded zip file. `CONTENTS`, a chunk number and `package-N` hold the verified output.
+        """
         return f"{self.files}.{name}"
 
 
 class FetchProcessReady(Struct, frozen=True):
-    """The first message."""
+    """The first message that the subprocess sends."""
 
 
 class FetchConnectRequest(Struct, frozen=True, tag=True):
-    """Before the first request to a host and port."""
+    """Asks the node for permission before the first request to a host and port."""
 
     scheme: str
     host: str
@@ -52,14 +60,14 @@ class FetchConnectRequest(Struct, frozen=True, tag=True):
 
 
 class FetchConnectDecision(Struct, frozen=True):
-    """The answer: at these addresses, or why not."""
+    """The node's response: the IP addresses to connect to, or the reason for refusing."""
 
     addresses: list[str]
     refusal: str = ""
 
 
 class CatalogueFetched(Struct, frozen=True, tag=True):
-    """It has passed. `packages`: name, SHA-256 and size of each file there."""
+    """The catalogue was fetched and verified. `packages` has the name, SHA-256 and size of each package file."""
 
     kind: Kind
     edition: CatalogueEdition
@@ -72,11 +80,11 @@ class CatalogueFetched(Struct, frozen=True, tag=True):
 
 
 class CatalogueUnchanged(Struct, frozen=True, tag=True):
-    """Of a brief job."""
+    """The source still has the edition in use. Only a job with `is_brief` has this result."""
 
 
 class CatalogueFetchFailed(Struct, frozen=True, tag=True):
-    """Or it could not be fetched."""
+    """The catalogue was rejected or could not be fetched."""
 
     why: str
 

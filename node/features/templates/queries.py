@@ -1,4 +1,7 @@
-"""What is asked about catalogues. Whoever changes one vouches for its signature, so no worker's word does."""
+"""Leader queries and mutations for catalogues.
+
+The node that adds or updates a catalogue vouches for its signature, so workers may not send those mutations.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from node.features.templates.state import CATALOGUES, Catalogue, StoredEdition
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-__all__ = ["GetExecutionSample", "ListTemplateOrigins"]  # questions are looked for here
+__all__ = ["GetExecutionSample", "ListTemplateOrigins"]  # queries are discovered in this module
 
 
 class CatalogueListing(Struct, frozen=True, array_like=True):
@@ -32,7 +35,7 @@ class CatalogueListing(Struct, frozen=True, array_like=True):
 
 
 class ListCatalogues(Query[list[CatalogueListing]], frozen=True, tag=1):
-    """Those of a tenant and of the cluster, in order of names."""
+    """Lists the catalogues of a tenant and of the cluster, sorted by name."""
 
     method = "engine.catalogues"
     asked_by = "any node"
@@ -48,7 +51,7 @@ class ListCatalogues(Query[list[CatalogueListing]], frozen=True, tag=1):
 
 
 class CheckCanAddCatalogue(Query[str], frozen=True, tag=2):
-    """For a new catalogue, before it is fetched; "": there is."""
+    """Returns the reason why a catalogue cannot be added, or "" if it can. It is sent before fetching."""
 
     method = "engine.catalogues"
     owner: str
@@ -63,7 +66,7 @@ class CheckCanAddCatalogue(Query[str], frozen=True, tag=2):
 
 
 class AddCatalogueMutation(Mutation[None], frozen=True, tag=400):
-    """Raises Conflict."""
+    """Adds a verified catalogue. Raises `Conflict`."""
 
     owner: str
     name: str
@@ -74,7 +77,7 @@ class AddCatalogueMutation(Mutation[None], frozen=True, tag=400):
 
 
 class RenewCatalogueMutation(Mutation[None], frozen=True, tag=401):
-    """Raises NotFound, Conflict."""
+    """Replaces a catalogue's content with a newly fetched edition. Raises `NotFound` or `Conflict`."""
 
     owner: str
     name: str
@@ -87,7 +90,7 @@ class RenewCatalogueMutation(Mutation[None], frozen=True, tag=401):
 
 
 class RecordCatalogueCheckMutation(Mutation[None], frozen=True, tag=402):
-    """Raises NotFound."""
+    """Records that a catalogue's source was checked, and any problem. Raises `NotFound`."""
 
     owner: str
     name: str
@@ -99,7 +102,7 @@ class RecordCatalogueCheckMutation(Mutation[None], frozen=True, tag=402):
 
 
 class RemoveCatalogueMutation(Mutation[None], frozen=True, tag=403):
-    """Raises NotFound."""
+    """Removes a catalogue. Raises `NotFound`."""
 
     asked_by = "any node"
     owner: str

@@ -1,4 +1,4 @@
-"""Catalogues as JSON, and what the OpenAPI document says of them and of templates."""
+"""Renders catalogues as JSON, and defines the OpenAPI schemas of catalogues and templates."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _LEFT_OUT_SHOWN_MAX: Final = 100
 
 
 def catalogue_object(listed: CatalogueListing, now: float) -> dict[str, Any]:
-    """One that was added."""
+    """Render a catalogue that a user added."""
     row, source, content = listed.row, listed.row.source, listed.row.taken
     expires_at = content.edition.expires_at
     return {
@@ -53,7 +53,7 @@ def catalogue_object(listed: CatalogueListing, now: float) -> dict[str, Any]:
 
 
 def built_in_object(manifest: CatalogueManifest) -> dict[str, Any]:
-    """With the same fields."""
+    """Render the built-in catalogue with the same fields as `catalogue_object`."""
     counts = {"templates": len(manifest.contents.entries), "left_out": len(manifest.contents.left_out)}
     return (
         dict.fromkeys(_CATALOGUE)
@@ -63,7 +63,7 @@ def built_in_object(manifest: CatalogueManifest) -> dict[str, Any]:
 
 
 def details_object(manifest: CatalogueManifest) -> dict[str, Any]:
-    """What one catalogue has beside its row in the list."""
+    """Render the fields that only the detail view has: invalid templates and package files."""
     left_out = list(manifest.contents.left_out.items())[:_LEFT_OUT_SHOWN_MAX]
     return {
         "invalid": [{"name": name, "reason": reason} for name, reason in left_out],
@@ -74,7 +74,7 @@ def details_object(manifest: CatalogueManifest) -> dict[str, Any]:
 
 
 def signer_of(listed: CatalogueListing | None) -> dict[str, str] | None:
-    """`fingerprint` and `comment` of its key; None: it has none."""
+    """Return the `fingerprint` and `comment` of the catalogue's key, or None if it has no key."""
     if listed is None or not listed.row.source.key:
         return None
     return {"fingerprint": listed.row.source.signer, "comment": listed.row.source.key_comment}

@@ -1,4 +1,4 @@
-"""Has the pinned key signed this index? Pure."""
+"""Verifies that a catalogue's index was signed with the pinned key. No I/O."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from node.identity.sshsig import SshFormatError, fingerprint, read_key, read_sig
 from node.language.loading.source import SourceInvalid, decode_text
 
 signatures_max: Final = 16
-"""In one file: a keeper who changes the key signs with both for a while."""
+"""The limit on signatures in one file. During key rotation, a maintainer signs with both keys."""
 
 
 def verify_index_signature(index: bytes, signature: bytes | None, key: str) -> None:
-    """`key`: as its `.pub` file has it. Raises CatalogueRefused."""
+    """Raise `CatalogueRefused` unless `key`, given in `.pub` file format, signed the index."""
     if signature is None:
         raise CatalogueRefused(
             f"it is not signed, there is no {SIGNATURE}: {REBUILD_INDEX_HINT}, with --sign"

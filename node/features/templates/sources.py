@@ -1,5 +1,7 @@
-"""What somebody has said of a new catalogue, checked before anything is fetched. No error repeats an address: it may
-have a password."""
+"""Validates the request for a new catalogue before anything is fetched.
+
+Errors never repeat the URL, because it may contain a password.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ _REF: Final = re.compile(r"[^\s~^:?*\[\\]+")
 
 
 def parse_catalogue_source(body: CatalogueBody, tenant: str) -> CatalogueSource:
-    """`http` stands for any address that may be one of Git as well. Raises ApiError."""
+    """Return the validated source. The kind `http` may still turn out to be Git. Raises `ApiError`."""
     if not NAME.fullmatch(body.name) or body.name == BUILT_IN:
         raise invalid_value("name", f"has up to 64 small letters, digits, `-` and `_`, and is not {BUILT_IN}")
     if not body.source.isprintable():
@@ -64,7 +66,7 @@ def _validate_url(body: CatalogueBody) -> Kind:
 
 
 def _parse_key(text: str) -> tuple[str, str, str]:
-    """Its line, its fingerprint and its comment."""
+    """Return the public key's normalized line, fingerprint and comment."""
     try:
         key, comment = read_key(text)
     except SshFormatError as error:

@@ -1,4 +1,4 @@
-"""Catalogues by owner and name: where each comes from, its key, and the payloads that hold its last good state."""
+"""The replicated table of catalogues: each one's source, key, and the payloads of its last valid edition."""
 
 from __future__ import annotations
 
@@ -18,20 +18,23 @@ from node.coordinator.state.tables import Rows, Table
 from node.features.templates.format.editions import CatalogueEdition, replacement_problem
 
 BUILT_IN: Final = "built-in"
-"""It has no row."""
+"""The name of the built-in catalogue, which has no row."""
 catalogues_max: Final = 50
-"""Of the cluster, and of each tenant."""
+"""The limit on catalogues for the cluster, and for each tenant."""
 all_catalogues_max: Final = 1000
-"""Of all together: the leader fetches each."""
-_READER_GRACE_S: Final = 60.0  # whoever has just looked a catalogue up may still read what it had
+"""The limit on catalogues across all owners, because the leader polls each one."""
+_READER_GRACE_S: Final = 60.0  # lets in-flight requests finish reading the previous edition
 
 Kind = Literal["folder", "git", "http"]
 Key = tuple[str, str]  # (owner, name)
 
 
 class CatalogueSource(Struct, frozen=True, array_like=True):
-    """`key`: the public one, as SSH writes it, and `signer` its fingerprint; "": it has none. `tenant`: by whose rules
-    and `connection` it is fetched. `address` of a folder is only shown."""
+    """The location of a catalogue and the settings for fetching it.
+
+    `key` is the public key in SSH format and `signer` is its fingerprint; both are empty if it is unsigned. Fetches use
+    the policies and the `connection` of `tenant`. For a folder, `address` is only for display.
+    """
 
     kind: Kind
     address: str
@@ -45,7 +48,10 @@ class CatalogueSource(Struct, frozen=True, array_like=True):
 
 
 class StoredEdition(Struct, frozen=True, array_like=True):
-    """A state that has passed. `head`: the payload that names the others (gallery.py); `payloads`: all of them."""
+    """A verified edition of a catalogue in the payload store.
+
+    `head` is the manifest payload, which names the others (storage.py). `payloads` lists all of them.
+    """
 
     edition: CatalogueEdition
     commit: str
@@ -57,8 +63,11 @@ class StoredEdition(Struct, frozen=True, array_like=True):
 
 
 class Catalogue(Struct, frozen=True, array_like=True):
-    """It belongs to a tenant, or to the cluster, and so do its payloads. `revision` is another when it is removed and
-    added anew, at `changed_at`. `problem`: why the last look, at `checked_at`, has brought nothing."""
+    """A catalogue's row. The catalogue and its payloads belong to a tenant or to the cluster.
+
+    `revision` and `changed_at` change when it is removed and added again. `problem` is the reason why the last check,
+    at `checked_at`, failed.
+    """
 
     source: CatalogueSource
     taken: StoredEdition
@@ -71,12 +80,12 @@ class Catalogue(Struct, frozen=True, array_like=True):
 
 
 class Catalogues(Rows[Key, Catalogue]):
-    """The owner is a tenant, or CLUSTER."""
+    """The catalogues by (owner, name). The owner is a tenant or `CLUSTER`."""
 
     __slots__ = ()
 
     def referred_payloads(self) -> Iterator[list[bytes]]:
-        """See Rows."""
+        """Yield the hashes of the payloads that each catalogue refers to."""
         return (_payload_hashes(row.taken) for row in self.values())
 
 
@@ -86,7 +95,7 @@ CATALOGUES: Final = Table(
 
 
 class AddCatalogue(Command, frozen=True, tag=400):
-    """Keep a catalogue with its first state."""
+    """Adds a catalogue with its first edition."""
 
     feature_level = TEMPLATES_LEVEL
     owner: str
@@ -110,7 +119,7 @@ class AddCatalogue(Command, frozen=True, tag=400):
 
 
 class RenewCatalogue(Command, frozen=True, tag=401):
-    """Take another state of it."""
+    """Replaces a catalogue's edition."""
 
     feature_level = TEMPLATES_LEVEL
     owner: str
@@ -135,7 +144,7 @@ class RenewCatalogue(Command, frozen=True, tag=401):
 
 
 class RecordCatalogueCheck(Command, frozen=True, tag=402):
-    """A look has brought nothing: for this reason, or because nothing is new."""
+    """Records a check that found no new edition, because of `problem` or because nothing changed."""
 
     feature_level = TEMPLATES_LEVEL
     owner: str
@@ -150,13 +159,13 @@ class RecordCatalogueCheck(Command, frozen=True, tag=402):
         )
 
     def audit_description(self) -> AuditDescription | None:
-        if self.problem:  # the call is recorded as refused
+        if self.problem:  # the API call is audited as refused
             return None
         return AuditDescription("refreshCatalogue", self.name, "unchanged", of_cluster=self.owner == CLUSTER)
 
 
 class RemoveCatalogue(Command, frozen=True, tag=403):
-    """Forget it. Workflows that were made from its templates stay."""
+    """Removes a catalogue. Workflows that were created from its templates remain."""
 
     feature_level = TEMPLATES_LEVEL
     owner: str
@@ -173,7 +182,7 @@ class RemoveCatalogue(Command, frozen=True, tag=403):
 
 
 def check_can_add_catalogue(state: State, owner: str, name: str) -> None:
-    """For a new one. A name means one catalogue to whoever sees it. Raises Refusal."""
+    """Raise `Refusal` if a new catalogue would exceed a limit, or its name would be ambiguous for any tenant."""
     rows = CATALOGUES.of(state)
     for other in sorted(each for each, its in rows if its == name):
         if CLUSTER in (owner, other) or other == owner:
@@ -191,7 +200,7 @@ def check_can_add_catalogue(state: State, owner: str, name: str) -> None:
 
 
 def edition_text(taken: StoredEdition) -> str:
-    """For the audit log."""
+    """Describe an edition for the audit log."""
     return f"number {taken.edition.number}, sha256:{taken.edition.digest}"
 
 

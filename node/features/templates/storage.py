@@ -1,7 +1,7 @@
-"""What the payloads of a catalogue hold, and those that this node has in memory.
+"""Stores catalogues in the payload store, and caches their manifests on this node.
 
-Each is a value of bytes. An execution of its tenant may name it, and so must not find a reference or a seal there that
-a stranger has made up.
+Every payload is encoded as a single bytes value. An execution of the same tenant can refer to the payload, so it must
+not be able to contain a forged reference or encrypted value.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from node.features.templates.format.packed import CatalogueContents, CatalogueEn
 from node.values.references import CHUNK_BYTES, PayloadManifest, count_chunks, manifest_of
 
 opened_bytes_max: Final = 128 * 1024 * 1024
-"""Of the heads that a node keeps, as they are stored; those that were not asked for longest go, and are read again."""
+"""The cache limit, measured by the stored size of the manifests. The least recently used are evicted."""
 _BYTES: Final = b"\xc6"  # msgpack's bin 32
 _HEADER_BYTES: Final = 5
 
 
 class PackageFile(Struct, frozen=True):
-    """A wheel or a lock under `packages/`. Its `payload` belongs to the catalogue's owner."""
+    """A wheel or lock file under `packages/`. Its `payload` belongs to the catalogue's owner."""
 
     file: str
     sha256: str
@@ -37,40 +37,39 @@ class PackageFile(Struct, frozen=True):
 
 
 class CatalogueManifest(Struct, frozen=True):
-    """The first payload of a catalogue. `pieces`: the payloads with the files of its templates."""
+    """The root payload of a catalogue. `pieces` names the payloads with its template files."""
 
     contents: CatalogueContents
     pieces: list[str]
     packages: list[PackageFile]
 
     def entry(self, name: str) -> CatalogueEntry | None:
-        """None: it has no such template."""
+        """Return the entry of the named template, or None."""
         entries = self.contents.entries
         at = bisect_left(entries, name, key=lambda each: each.name)
         return entries[at] if at < len(entries) and entries[at].name == name else None
 
 
 class CatalogueManifestCache:
-    """Of one node. A payload never changes, so nothing here gets stale."""
+    """A node's cache of catalogue manifests. Payloads are immutable, so entries never become stale."""
 
     def __init__(self, payloads: PayloadService) -> None:
         self._payloads = payloads
-        self._cache: dict[
-            str, tuple[CatalogueManifest, int]
-        ] = {}  # with their sizes; the one that was asked for last is last
+        # with sizes, the most recently used last
+        self._cache: dict[str, tuple[CatalogueManifest, int]] = {}
         self._load_lock = asyncio.Lock()
-        self._built_in_lock = asyncio.Lock()  # it never waits for a payload that is out of reach
+        self._built_in_lock = asyncio.Lock()  # separate, so that it never waits for an unreachable payload
         self._built_in: tuple[CatalogueManifest, list[bytes]] | None = None
 
     async def built_in(self) -> tuple[CatalogueManifest, list[bytes]]:
-        """With its pieces."""
+        """Return the manifest and chunks of the built-in catalogue."""
         async with self._built_in_lock:
             if self._built_in is None:
                 self._built_in = await asyncio.to_thread(_load_built_in)
             return self._built_in
 
     async def manifest(self, payload: str, owner: str) -> CatalogueManifest:
-        """Raises NotFound, Unavailable."""
+        """Return the manifest in a payload, loading it if needed. Raises `NotFound` or `Unavailable`."""
         if payload not in self._cache:
             async with self._load_lock:
                 if payload not in self._cache:
@@ -84,7 +83,7 @@ class CatalogueManifestCache:
         return found[0]
 
     async def read(self, payload: str, owner: str) -> bytes:
-        """Raises NotFound, Unavailable."""
+        """Return the content of a payload without caching it. Raises `NotFound` or `Unavailable`."""
         return b"".join([chunk async for chunk in read_stored_file(self._payloads, payload, owner)])
 
     def _evict_for(self, size: int) -> None:
@@ -93,12 +92,15 @@ class CatalogueManifestCache:
 
 
 async def store_file(payloads: PayloadService, file: Path, owner: str, keep_s: float | None = None) -> str:
-    """The name of a payload with its bytes. Raises TooLarge, StorageFull, Overloaded, Unavailable."""
+    """Store a file as a payload and return its hash.
+
+    Raises `TooLarge`, `StorageFull`, `Overloaded` or `Unavailable`.
+    """
     return (await payloads.keep(_FileAsBytesValue(file), tenant=owner, keep_s=keep_s)).hash.hex()
 
 
 async def read_stored_file(payloads: PayloadService, payload: str, owner: str) -> AsyncGenerator[bytes, None]:
-    """Of what was `kept`. Raises NotFound, Unavailable."""
+    """Yield the content of a payload written by `store_file`. Raises `NotFound` or `Unavailable`."""
     offset = _HEADER_BYTES
     async with aclosing(payloads.read(bytes.fromhex(payload), owner)) as chunks:
         async for chunk in chunks:
@@ -107,7 +109,7 @@ async def read_stored_file(payloads: PayloadService, payload: str, owner: str) -
 
 
 class _FileAsBytesValue:
-    """A `Source` of the payload store."""
+    """A source for the payload store that presents a file as one msgpack bytes value."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

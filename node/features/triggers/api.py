@@ -1,4 +1,4 @@
-"""/v1/schedules and /v1/calendars: workflows that start when they are due."""
+"""The routes of schedules, backfills and calendars: /v1/schedules and /v1/calendars."""
 
 from __future__ import annotations
 
@@ -110,16 +110,18 @@ _POSITIONS: Final = query(
 
 
 class ScheduleChange(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/schedules/{name}/pause`, `/resume`. `reason` is shown with each due time that it skips."""
+    """The body of `POST /v1/schedules/{name}/pause` and `/resume`. `reason` is shown with each skipped run."""
 
     reason: ReasonText = ""
 
 
 class RunBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/schedules/{name}/run`. `time`: a due time of the past, on the clocks of the schedule unless it has an
-    offset; without it the run covers the time since the last one. `delivery`: what the hook was sent, by its id in the
-    log, or the execution of a refused message. Under one `key` (or header Idempotency-Key)
-    one run is started, however often it is sent."""
+    """The body of `POST /v1/schedules/{name}/run`.
+
+    `time` is a past scheduled time, in the schedule's time zone unless it has an offset. Without it, the run covers the
+    period since the last run. `delivery` is the ID of a webhook delivery in the schedule's log, or the execution ID of
+    a rejected message. Requests with the same `key` (or Idempotency-Key header) start only one run.
+    """
 
     time: Annotated[str, Meta(max_length=40)] | None = None
     delivery: Annotated[str, Meta(max_length=40)] | None = None
@@ -127,9 +129,11 @@ class RunBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class BackfillBody(Struct, frozen=True, forbid_unknown_fields=True, rename={"from_": "from"}):
-    """`POST /v1/schedules/{name}/backfills`. Days and times without an offset are on the clocks of the schedule. A day
-    as `to` is no longer in it. Under one `key` (or header Idempotency-Key) it is started once, however often it is
-    sent."""
+    """The body of `POST /v1/schedules/{name}/backfills`.
+
+    Dates and times without an offset are in the schedule's time zone. If `to` is a date, that day is excluded. Requests
+    with the same `key` (or Idempotency-Key header) start only one backfill.
+    """
 
     from_: Annotated[str, Meta(max_length=40)]
     to: Annotated[str, Meta(max_length=40)]
@@ -140,7 +144,7 @@ class BackfillBody(Struct, frozen=True, forbid_unknown_fields=True, rename={"fro
 
 
 class PreviewBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/schedules:preview`: when would this be due?"""
+    """The body of `POST /v1/schedules:preview`: the rule whose scheduled times are to be listed."""
 
     when: Annotated[dict[str, Any], Meta(min_length=1, max_length=10)]
     calendar: str | None = None
@@ -150,8 +154,11 @@ class PreviewBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class CalendarBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/calendars/{name}`: `open` weekdays, `closed` days (`on`) and times (`from`, `to`), and `until` when
-    these are known. Times are on the clocks of each schedule's zone."""
+    """The body of `PUT /v1/calendars/{name}`.
+
+    `open` lists the open weekdays. `closed` lists closed days (`on`) and periods (`from`, `to`). `until` is the date up
+    to which closures are known. Times are in the time zone of each schedule that uses the calendar.
+    """
 
     open: Annotated[list[str], Meta(min_length=1, max_length=7)] | None = None
     closed: Annotated[list[dict[str, str]], Meta(max_length=10_000)] = []
@@ -180,7 +187,7 @@ async def _schedule_before(call: Call) -> object:
     before=_schedule_before,
 )
 async def put_schedule(call: Call) -> AnyReply:
-    """Make or change a schedule; the answer has when it is due next. It never starts the past."""
+    """Create or update a schedule, and return it with its next scheduled times. Past times are never run."""
     revision = call.query().integer("if_revision", -1)
     fields = await call.read(ScheduleBody)
     positions = call.query().get("positions") or ""
@@ -202,7 +209,7 @@ async def put_schedule(call: Call) -> AnyReply:
 
 
 def _schedule_reply(call: Call, view: ScheduleView) -> AnyReply:
-    """Who may write it sees the address of its hook."""
+    """Return the response for a schedule. Only callers who may edit the schedule see its webhook URL."""
     found = schedule_object(view)
     if view.hook is not None and (call.caller.asks or permits(call.caller, Permission.WRITE)):
         base = next(iter(call.node.settings.public_urls), "").rstrip("/")
@@ -221,7 +228,7 @@ def _schedule_reply(call: Call, view: ScheduleView) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def list_schedules(call: Call) -> AnyReply:
-    """Schedules in the order of their names, each with its next due time and its last run."""
+    """List schedules by name, each with its next scheduled time and its last run."""
     query = call.query()
     page = await call.call_leader(
         ListSchedules(call.caller.tenant, query.integer("limit", 100), query.get("cursor"))
@@ -238,7 +245,7 @@ async def list_schedules(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_schedule(call: Call) -> AnyReply:
-    """One of them, with its next due times."""
+    """Get a schedule with its next scheduled times."""
     call.query()
     return _schedule_reply(
         call, await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
@@ -256,7 +263,7 @@ async def get_schedule(call: Call) -> AnyReply:
     row="schedules name",
 )
 async def rotate_webhook_url(call: Call) -> AnyReply:
-    """Another address for the hook, where somebody knows it who should not. The one before leads nowhere."""
+    """Rotate the URL of a webhook, for example after a leak. The previous URL stops working."""
     call.query()
     key = codec.encode(token_hex(16))
     return _schedule_reply(
@@ -275,7 +282,7 @@ async def rotate_webhook_url(call: Call) -> AnyReply:
     before=_schedule_before,
 )
 async def delete_schedule(call: Call) -> AnyReply:
-    """Forget a schedule. Runs under way go on; those that wait for their turn are cancelled."""
+    """Delete a schedule. Started runs continue. Queued runs are cancelled, except those of message triggers."""
     call.query()
     await call.call_leader(DeleteSchedule(call.caller.tenant, call.parameters["name"]))
     return Reply(b"", status=204, content_type="")
@@ -291,7 +298,7 @@ async def delete_schedule(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_scheduled_times(call: Call) -> AnyReply:
-    """The due times to come, with what is odd about them."""
+    """List the upcoming scheduled times, with notes on irregular ones."""
     query = call.query()
     view = await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
     zone = definition_of(view.definition).zone
@@ -300,7 +307,7 @@ async def get_scheduled_times(call: Call) -> AnyReply:
     last = None if until is None else _parse_until(until, zone)
     since = None
     if (first := query.get("from")) is not None:
-        since = _parse_local_time(first, zone, "from") - 1.0  # what is due at that moment is among them
+        since = _parse_local_time(first, zone, "from") - 1.0  # Makes `from` inclusive.
     found = await call.call_leader(
         ListScheduledTimes(call.caller.tenant, view.name, last, limit, since=since)
     )
@@ -323,13 +330,13 @@ async def get_scheduled_times(call: Call) -> AnyReply:
     problems=(400, 404, 408, 413, 415, 503),
 )
 async def preview(call: Call) -> AnyReply:
-    """When a schedule that says this would be due. Nothing is kept."""
+    """Preview the scheduled times of a rule without saving anything."""
     fields = await call.read(PreviewBody)
     given = {name: value for name in PreviewBody.__struct_fields__ if (value := getattr(fields, name))}
     del given["count"]
     given["when"] = with_default_secret(fields.when, "preview")
     definition_json = msgspec_json.encode({"workflow": "preview", **given})
-    reader_of(ScheduleBody).decode(definition_json)  # raises what PUT would answer
+    reader_of(ScheduleBody).decode(definition_json)  # Raises the same errors as PUT.
     text = with_interval_start(definition_json, clocks.wall())
     zone = read_definition(text).zone
     found = await call.call_leader(
@@ -352,7 +359,7 @@ async def preview(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_log(call: Call) -> AnyReply:
-    """What became of each due time, newest first: started, skipped or missed, and why."""
+    """List the outcome of each scheduled time, newest first: started, skipped or missed, with the reason."""
     query = call.query()
     cursor = query.get("cursor")
     if cursor is not None and not re.fullmatch(r"[0-9]{1,18}", cursor, re.ASCII):
@@ -419,7 +426,7 @@ async def _pause(call: Call, *, pause: bool) -> AnyReply:
     row="schedules name",
 )
 async def run_schedule(call: Call) -> AnyReply:
-    """Start a run: of this moment, or of a due time of the past that was missed, skipped or has failed."""
+    """Start a run for the current time, or for a past scheduled time that was missed, was skipped or failed."""
     fields = await call.read(RunBody)
     tenant, name = call.caller.tenant, call.parameters["name"]
     time = None if fields.time is None else _parse_local_time(fields.time, await _schedule_zone(call), "time")
@@ -442,7 +449,7 @@ async def run_schedule(call: Call) -> AnyReply:
             key=key_as_sent(call, fields.key),
             by=call.caller,
         )
-    # Inputs have the time in them: a repetition is one that asks for the same.
+    # The inputs can contain the current time, so a retry is recognized by the request's fields instead.
     fingerprint = sha256(
         "\n".join([name, fields.time or "", fields.delivery or ""]).encode("utf-8", "replace")
     )
@@ -467,7 +474,7 @@ async def run_schedule(call: Call) -> AnyReply:
     row="schedules name",
 )
 async def start_backfill(call: Call) -> AnyReply:
-    """Start due times of the past, a few at a time; with `dry_run` only say which."""
+    """Start runs for past scheduled times, a few at a time. With `dry_run`, only list the times."""
     fields = await call.read(BackfillBody)
     tenant, name = call.caller.tenant, call.parameters["name"]
     with acting_as(replace(call.caller, agreed=(DRY_RUN,)) if fields.dry_run else call.caller):
@@ -488,7 +495,7 @@ async def start_backfill(call: Call) -> AnyReply:
 
 
 async def _schedule_zone(call: Call) -> str:
-    """On whose clocks people mean what they type."""
+    """Return the schedule's time zone, which applies to times that are given without an offset."""
     view = await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
     return definition_of(view.definition).zone
 
@@ -497,7 +504,7 @@ async def _parse_time_range(call: Call, first: str, last: str) -> tuple[float, f
     zone = await _schedule_zone(call)
     since, until = _parse_local_time(first, zone, "from"), _parse_local_time(last, zone, "to")
     if ":" not in last:
-        until -= 1.0  # a day: what is due at its first moment is not meant
+        until -= 1.0  # A date excludes that day, including its midnight.
     if until <= since:
         raise invalid_value("to", "must be after `from`")
     return since, until
@@ -512,7 +519,7 @@ async def _parse_time_range(call: Call, first: str, last: str) -> tuple[float, f
     resource=CHECKED_ON_LOOKUP,
 )
 async def list_backfills(call: Call) -> AnyReply:
-    """Those of a schedule, newest first."""
+    """List the backfills of a schedule, newest first."""
     call.query()
     views = await call.call_leader(ListBackfills(call.caller.tenant, call.parameters["name"]))
     return Reply(page_json("items", list(map(backfill_object, views)), None))
@@ -533,19 +540,19 @@ def _backfill_action_route(change: str) -> Route:
 
 @_backfill_action_route("pause")
 async def pause_backfill(call: Call) -> AnyReply:
-    """Start nothing more of it for now."""
+    """Pause a backfill, so that it starts no further runs."""
     return await _change_backfill(call, "paused")
 
 
 @_backfill_action_route("resume")
 async def resume_backfill(call: Call) -> AnyReply:
-    """Let it go on."""
+    """Resume a paused backfill."""
     return await _change_backfill(call, "running")
 
 
 @_backfill_action_route("cancel")
 async def cancel_backfill(call: Call) -> AnyReply:
-    """End it. What runs of it goes on."""
+    """Cancel a backfill. Runs that have already started continue."""
     return await _change_backfill(call, "cancelled")
 
 
@@ -575,7 +582,7 @@ async def _calendar_before(call: Call) -> object:
     before=_calendar_before,
 )
 async def put_calendar(call: Call) -> AnyReply:
-    """Say when it is closed. Schedules that go by it follow at once."""
+    """Create or update a calendar. The change applies immediately to the schedules that use it."""
     revision = call.query().integer("if_revision", -1)
     fields = await call.read(CalendarBody)
     given: dict[str, Any] = {"closed": fields.closed}
@@ -601,7 +608,7 @@ async def put_calendar(call: Call) -> AnyReply:
     problems=(400, 503),
 )
 async def list_calendars(call: Call) -> AnyReply:
-    """In the order of their names; a page has fewer than `limit` where they are long."""
+    """List calendars by name. A page can have fewer than `limit` items if the calendars are large."""
     query = call.query()
     limit, cursor = query.integer("limit", 100), query.get("cursor")
     page = await call.call_leader(ListCalendars(call.caller.tenant, limit=limit, cursor=cursor))
@@ -610,7 +617,7 @@ async def list_calendars(call: Call) -> AnyReply:
 
 @Route("GET /v1/calendars/{name}", "getCalendar", Permission.READ, {200: "Calendar"}, problems=(404, 503))
 async def get_calendar(call: Call) -> AnyReply:
-    """One of them."""
+    """Get a calendar."""
     call.query()
     [view] = (await call.call_leader(ListCalendars(call.caller.tenant, call.parameters["name"]))).items
     return Reply(as_json(calendar_object(view)))
@@ -626,7 +633,7 @@ async def get_calendar(call: Call) -> AnyReply:
     before=_calendar_before,
 )
 async def delete_calendar(call: Call) -> AnyReply:
-    """Forget one that no schedule goes by."""
+    """Delete a calendar that no schedule uses."""
     call.query()
     await call.call_leader(DeleteCalendar(call.caller.tenant, call.parameters["name"]))
     return Reply(b"", status=204, content_type="")
@@ -650,7 +657,7 @@ def _parse_local_time(text: str, zone: str, field: str) -> float:
 
 
 def _parse_until(until: str, zone: str) -> float:
-    """A day is meant with all of it."""
+    """Parse `until` into a Unix time. A date means the last second of that day."""
     moment = _parse_local_time(until, zone, "until")
     if ":" in until:
         return moment

@@ -1,10 +1,10 @@
-"""The timekeeper: on the node that leads, due times are decided when they come.
+"""The background service that starts or skips each scheduled run on the leader when its time comes.
 
-The state has when each schedule is due next, and its table sets the alarms; here is what happens when they ring. What
-is decided is computed anew each time from the schedule's mark (plan.py), so nothing is kept here that a new leader
-would have to know, and whoever was faster has decided (deciding.py).
+The replicated state holds the next time of each schedule, and its table sets the alarms that this service handles.
+Every decision is computed from the schedule's watermark (planner.py), so a new leader needs nothing from this service's
+memory. If two decisions race, the first one wins (run_lifecycle.py).
 
-Schedules are taken a few at a time, and leave room for others: thousands may be due in one moment.
+Thousands of schedules can be due at once, so they are processed in small batches, with pauses for other work.
 """
 
 from __future__ import annotations
@@ -56,29 +56,35 @@ from node.values.encrypted_format import ENCRYPTED_MARKER
 log = logging.getLogger(__name__)
 
 BATCH_SIZE_MAX, YIELD_FACTOR = 8, 5.0
-"""Schedules that are decided at once, and for how many times as long others are served then. When thousands are due in
-one moment these start sooner with more, and who else asks for something waits longer: benchmarks/schedules.py."""
+"""The number of schedules in a batch, and the pause after a batch as a multiple of its duration.
+
+When thousands are due at once, larger batches start them sooner but delay other requests. See benchmarks/schedules.py.
+"""
 YIELD_S_MAX: Final = 1.0
-"""A decision that took seconds has waited for a majority, and taken nobody's turn."""
+"""The longest pause. A batch that took seconds was waiting for a quorum, and did not block other work."""
 YIELD_THRESHOLD: Final = 100
-"""Due times of one schedule, as after a standstill: these take some milliseconds, and then others have their turn."""
+"""The number of scheduled times in one decision above which the service yields to the event loop.
+
+That many occur after an outage, and take a few milliseconds to compute.
+"""
 RETRY_S: Final = 1.0
-"""Before a start that was refused for a moment is tried again."""
+"""The delay before a start is retried after a transient error."""
 UNREADABLE_RETRY_S: Final = 3600.0
 SCAN_CHUNK_SIZE, PAUSE_S = 500, 0.005
-"""Schedules that a new leader looks at in one turn of the loop, for newer rules of zones or calendars: some 1 ms of
-work. Between two of them it has more urgent things to do: executions wait for it."""
+"""The chunk size and the pause of a new leader's scan for outdated time zone rules and calendars.
+
+A chunk takes about 1 ms. The pauses leave time for waiting executions, which are more urgent.
+"""
 _TRANSIENT_ERRORS: Final = (Overloaded, StorageFull, Unavailable, OutcomeUnknown, NotLeader)
 
 
 class ScheduleService(BackgroundService):
-    """Owner of what is due now."""
+    """Processes the schedules that are due, and runs backfills and message triggers."""
 
     skip_on_witness = True
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
         return cls(node.coordinator, node.call_leader, node.start, MessageTriggerService(node))
 
     def __init__(
@@ -88,13 +94,13 @@ class ScheduleService(BackgroundService):
         start: ExecutionStarter,
         message_triggers: MessageTriggerService | None = None,
     ) -> None:
-        """`coordinator`: None on nodes that never lead."""
+        """Create the service. `coordinator` is None on nodes that can never be the leader."""
         self._coordinator = coordinator
         self._call_leader = call_leader
         self._start = start
         self._message_triggers = message_triggers
         self._due: dict[Key, None] = {}
-        self._refused: dict[Key, str] = {}  # why a due time could not start so far
+        self._refused: dict[Key, str] = {}  # The last error that prevented each start.
         self._wake = asyncio.Event()
         self._is_new_leader = False
         self._counts = {"started": 0, "skipped": 0, "missed": 0, "refused": 0}
@@ -109,7 +115,7 @@ class ScheduleService(BackgroundService):
         self.enqueue(key_of_timer(row) for row in rows)
 
     def enqueue(self, keys: Any) -> None:
-        """Something about these schedules may have to be decided."""
+        """Queue schedules that may need a decision."""
         self._due.update(dict.fromkeys(keys))
         self._wake.set()
 
@@ -122,14 +128,14 @@ class ScheduleService(BackgroundService):
             self._due.clear()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run schedules, backfills and message triggers until cancelled."""
         async with asyncio.TaskGroup() as group:
             if self._message_triggers is not None:
                 group.create_task(self._message_triggers.run(), name="schedules.triggers")
             await self._run_schedules()
 
     async def prepare_stop(self) -> None:
-        """See Part."""
+        """Stop consuming messages and release this node's partitions."""
         if self._message_triggers is not None:
             await self._message_triggers.consumer_manager.stop_all()
 
@@ -160,7 +166,7 @@ class ScheduleService(BackgroundService):
                         )
 
     async def _enqueue_outdated(self, coordinator: Coordinator) -> None:
-        """Due times that were computed by older rules of zones, or another calendar, are computed anew."""
+        """Queue the schedules whose next time was computed with older time zone rules or an older calendar."""
         state = coordinator.state
         progress_rows = SCHEDULE_PROGRESS.of(state)
         for index, key in enumerate(list(progress_rows)):
@@ -177,7 +183,9 @@ class ScheduleService(BackgroundService):
                 self.enqueue([key])
 
     async def _decide(self, coordinator: Coordinator, keys: Sequence[Key]) -> None:
-        """One step of each, all at once; who has more to decide comes again behind the others."""
+        """Advance each schedule by one step, concurrently. Schedules with more to decide go to the end of
+        the queue.
+        """
         starts: list[_PendingStart] = []
         commands: list[tuple[Key, AdvanceSchedule | ReportLateRun]] = []
         for key in keys:
@@ -186,7 +194,7 @@ class ScheduleService(BackgroundService):
             except ThaiyyalError as error:
                 self._retry_later(coordinator, key, error)
                 continue
-            except Exception:  # a zone that only newer packages know, perhaps: others go on
+            except Exception:  # For example, a zone that only newer tzdata has. Other schedules continue.
                 log.exception(
                     "a schedule cannot be followed by this node; another leader may",
                     extra={"event": "schedules.unreadable", "schedule": key[1]},
@@ -211,7 +219,7 @@ class ScheduleService(BackgroundService):
         )
 
     async def _start_runs(self, coordinator: Coordinator, starts: Sequence[_PendingStart]) -> None:
-        """One entry of the log has the decision, the start and the new mark of each."""
+        """Start the runs. A run's decision, start and new watermark are committed in the same log entry."""
         results: Sequence[ExecutionView | ThaiyyalError] = []
         try:
             if starts:
@@ -225,7 +233,7 @@ class ScheduleService(BackgroundService):
             elif not isinstance(result, ThaiyyalError):
                 self._counts["started"] += 1
                 self._on_decided(key)
-            elif isinstance(result, Conflict):  # it was skipped, or another leader has decided
+            elif isinstance(result, Conflict):  # Skipped, or decided by another leader.
                 self._counts["skipped"] += 1
                 self._on_decided(key)
             else:
@@ -244,7 +252,7 @@ class ScheduleService(BackgroundService):
         self._on_decided(key)
 
     def _on_decided(self, key: Key) -> None:
-        """That is decided; more may be due."""
+        """Queue a schedule again after a decision, because more of its times may be due."""
         self._refused.pop(key, None)
         self.enqueue([key])
 
@@ -265,7 +273,7 @@ class ScheduleService(BackgroundService):
         refused = self._refused.get(key, "")
         found = next_step(timetable, progress, coordinator.leader.timers.wall(), refused)
         if found is None:
-            if progress.start:  # its alarm may have rung, and the clocks gone back since
+            if progress.start:  # The clock may have gone back after the alarm fired.
                 coordinator.leader.timers.set([timer_of(key, progress.start)])
             return None
         if isinstance(found, AdvanceDecision):
@@ -301,14 +309,13 @@ class ScheduleService(BackgroundService):
         return start
 
     def figures(self) -> Mapping[str, Any]:
-        """See Part."""
         totals = {f"{what}_total": count for what, count in self._counts.items()}
         triggers = self._message_triggers.stats() if self._message_triggers is not None else {}
         return {"due": len(self._due), **totals, "triggers": triggers}
 
 
 class _PendingStart:
-    """A run that is to start."""
+    """A scheduled run that is about to be started."""
 
     __slots__ = ("_before", "_run", "key", "request")
     request: StartRequest
@@ -319,7 +326,7 @@ class _PendingStart:
         self._run = run
 
     def missed_command(self, reason: str) -> AdvanceSchedule:
-        """It cannot start, now or later."""
+        """Return the command that records the run as missed, for a run that can never start."""
         time = self._run.due.time
         return AdvanceSchedule(
             *self.key,

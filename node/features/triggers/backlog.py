@@ -44,9 +44,8 @@ def add_to_backlog(t: Transition, x: Execution) -> None:
     reason = f"its schedule is paused; to continue, run: thaiyyal-node schedules resume {starter.name}"
     x.journal.append(operation_entry(t.now, "execution_paused", by=by, reason=reason))
     t.pause(x, t.state.definitions[x.plan].program, PauseInfo(t.now, by, reason))
-    canary_counts.exclude_from_release(
-        t, x
-    )  # The wait must not count against its version in a canary release.
+    # The wait must not count against its version in a canary release.
+    canary_counts.exclude_from_release(t, x)
 
 
 def release_backlog(t: Transition, key: Key) -> None:

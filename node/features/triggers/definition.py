@@ -1,4 +1,4 @@
-"""What a schedule says: the JSON that people write, and what is made of it. Pure."""
+"""Parses and validates the JSON definition of a schedule. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ OnFull = Literal["queue", "reject", "cancel_oldest"]
 
 
 class Turns(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """How many runs may be under way at once, and what becomes of one above that: as in policies of workflows."""
+    """The limit on concurrent runs, and what happens to a run above it. It works as in a workflow's policy."""
 
     max: Annotated[int, Meta(ge=1, le=100_000)] = 1
     on_full: OnFull | None = None
@@ -47,9 +47,12 @@ class Turns(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True)
 
 
 class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """`PUT /v1/schedules/{name}`. `when` has one of `cron`, `every` (with `from`), `at`, `event`, `hook` and the
-    name of a trigger, and a `zone`. Texts in `inputs` may have `{{ schedule.time }}`,
-    `{{ schedule.since }}`, `{{ schedule.event }}`."""
+    """The body of `PUT /v1/schedules/{name}`.
+
+    `when` has exactly one of `cron`, `every` (with `from`), `at`, `event`, `hook` or the name of a message trigger, and
+    optionally a `zone`. Strings in `inputs` can use `{{ schedule.time }}`, `{{ schedule.since }}` and
+    `{{ schedule.event }}`.
+    """
 
     workflow: WorkflowName
     when: Annotated[dict[str, Any], Meta(min_length=1, max_length=10)]
@@ -71,7 +74,7 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_default
     description: Annotated[str, Meta(max_length=1000)] = ""
 
     def __post_init__(self) -> None:
-        """`workflow` becomes the id alone, by which rules know it."""
+        """Split the version off `workflow`, because access policies refer to the bare workflow ID."""
         workflow, version = split_name(self.workflow, self.version)
         force_setattr(self, "workflow", workflow)
         force_setattr(self, "version", version)
@@ -79,7 +82,7 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_default
 
 
 class ScheduleInvalid(ValueError):
-    """What a schedule says cannot be. `path`: where."""
+    """A schedule definition is invalid. `path` names the invalid field."""
 
     def __init__(self, path: str, message: str) -> None:
         super().__init__(message)
@@ -88,7 +91,7 @@ class ScheduleInvalid(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class ScheduleDefinition:
-    """A schedule, ready to be followed. `rule` None: events, a hook or a trigger start it."""
+    """A parsed and validated schedule. `rule` is None if events, a webhook or messages start it."""
 
     body: ScheduleBody
     rule: RecurrenceRule | None
@@ -100,7 +103,7 @@ class ScheduleDefinition:
 
     @property
     def on_full(self) -> OnFull:
-        """What is sent is not to be lost; what is due comes again."""
+        """The overlap policy. Deliveries are queued by default, so none is lost; scheduled runs are skipped."""
         return self.body.concurrency.on_full or ("reject" if self.rule is not None else "queue")
 
 
@@ -111,12 +114,12 @@ encode: Final = msgspec_json.Encoder().encode
 
 @lru_cache(4096)
 def definition_of(text: bytes) -> ScheduleDefinition:
-    """Of its JSON. Raises DefinitionInvalid, msgspec.ValidationError."""
+    """Parse the JSON of a schedule. Raises `ScheduleInvalid` or `msgspec.ValidationError`."""
     return build_definition(_decode(text))
 
 
 def build_definition(body: ScheduleBody) -> ScheduleDefinition:
-    """Raises DefinitionInvalid for what the types of the body do not say."""
+    """Build a definition. Raises `ScheduleInvalid` for errors that the body's types cannot rule out."""
     given = [name for name in _KINDS if name in body.when] + [name for name in body.when if "." in name]
     if len(given) != 1:
         found = f", not {' and '.join(given)}" if given else ", or a trigger such as kafka.messages"
@@ -139,7 +142,7 @@ def build_definition(body: ScheduleBody) -> ScheduleDefinition:
     if len(set(body.after)) < len(body.after):
         raise ScheduleInvalid("after", "names a schedule twice")
     if body.concurrency.key is not None:
-        if body.after:  # a run that waits for others has its turn, which they might need
+        if body.after:  # A run holds its slot while it waits for dependencies, which might need that slot.
             raise ScheduleInvalid(
                 "concurrency.key", "does not go with `after`; put it into the `policy` of the workflow"
             )
@@ -201,14 +204,14 @@ def _check_webhook(when: Mapping[str, Any]) -> None:
 
 
 def with_default_secret(when: Mapping[str, Any], name: str) -> dict[str, Any]:
-    """A signed hook says by which secret: `hook_orders` of the schedule `orders`, if nothing else is said."""
+    """Add the default secret name to a signed webhook that has none: `hook_orders` for the schedule `orders`."""
     if "signed" not in when or "secret" in when:
         return dict(when)
     return {**when, "secret": re.sub("[^A-Za-z0-9_]", "_", f"hook_{name}")}
 
 
 def secret_names(when: Mapping[str, Any]) -> list[Any]:
-    """Of the secrets by which deliveries to a hook are signed."""
+    """Return the names of the secrets that sign a webhook's deliveries."""
     given = when.get("secret", [])
     return given if isinstance(given, list) else [given]
 
@@ -226,8 +229,11 @@ def _parse_seconds(text: str | None, path: str, seconds_max: float) -> float | N
 
 
 def with_interval_start(text: bytes, now: float, known: bytes | None = None) -> bytes:
-    """`every` counts from the moment that it was said, unless it says from when: what is put again goes on as before.
-    `known`: what the schedule says so far."""
+    """Return the definition with `from` filled in, if it has an `every` rule without one.
+
+    The interval counts from `now`. If the `known` definition has the same interval and zone, its `from` is reused, so
+    that saving a schedule again does not shift its times.
+    """
     data = msgspec_json.decode(text)
     when = data["when"]
     if "every" not in when or "from" in when:
@@ -239,5 +245,5 @@ def with_interval_start(text: bytes, now: float, known: bytes | None = None) -> 
         try:
             when["from"] = watermark_at(now, when.get("zone", "UTC")).local
         except ValueError:
-            return text  # whoever reads it says that there is no such zone
+            return text  # The unknown zone is reported when the definition is parsed.
     return msgspec_json.encode(data)

@@ -1,4 +1,4 @@
-"""Schedules as the state has them, made ready to be followed."""
+"""Looks up the timetable and the past times of a stored schedule."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ _LOOK_BACK_S: Final = (120.0, 7_200.0, 2 * 86_400.0, 40 * 86_400.0, 400 * 86_400
 
 
 def load_timetable(state: State, key: Key, schedule: Schedule) -> Timetable:
-    """Raises DefinitionInvalid where this version, or its time zones, knows less than the one that took it."""
+    """Return the timetable of a stored schedule.
+
+    Raises `ScheduleInvalid` if the schedule needs a newer release or newer time zone data than this node has.
+    """
     definition = definition_of(schedule.definition)
     row = CALENDARS.of(state).get((key[0], schedule.calendar)) if schedule.calendar else None
     calendar = _calendar(row.definition) if row is not None else None
@@ -35,7 +38,7 @@ def load_timetable(state: State, key: Key, schedule: Schedule) -> Timetable:
 
 
 def rules_version_of(state: State, key: Key, schedule: Schedule) -> str:
-    """What its due times depend on beside itself; a later text has newer rules."""
+    """Return the version of the time zone data and calendar that a schedule uses. Newer versions sort later."""
     row = CALENDARS.of(state).get((key[0], schedule.calendar)) if schedule.calendar else None
     return f"{TZDATA_VERSION}/{row.changed_at:.3f}" if row is not None else TZDATA_VERSION
 
@@ -46,7 +49,7 @@ def _calendar(text: bytes) -> BusinessCalendar:
 
 
 def is_workflow_classified(leader: Coordinator, tenant: str, workflow_id: str, version: VersionPin) -> bool:
-    """During a release, one of its two versions is enough."""
+    """Return whether the workflow has classified data. During a canary release, either version counts."""
     state = leader.state
     workflow = state.workflows.get(key_of(tenant, workflow_id))
     return workflow is not None and any(
@@ -56,8 +59,10 @@ def is_workflow_classified(leader: Coordinator, tenant: str, workflow_id: str, v
 
 
 def previous_scheduled_time(definition: ScheduleDefinition, time: float) -> float:
-    """The due time before this one; the time itself where there is none within ten years. What a
-    first run covers begins there."""
+    """Return the scheduled time before `time`, or `time` itself if there is none within ten years.
+
+    The period that a first run covers starts there.
+    """
     rule = definition.rule
     if rule is None:
         return time
@@ -68,8 +73,10 @@ def previous_scheduled_time(definition: ScheduleDefinition, time: float) -> floa
 
 
 def _last_between(rule: RecurrenceRule, since: float, time: float) -> float:
-    """The last due time behind one moment and before another; 0: there is none. A month of minutes has 43,000: half of
-    what is left is passed over at a time."""
+    """Return the last scheduled time strictly between `since` and `time`, or 0 if there is none.
+
+    It uses binary search, because a rule for every minute has 43,000 times in a month.
+    """
 
     def after(moment: float) -> float:
         found = rule.after(watermark_at(moment, rule.zone))
@@ -80,13 +87,13 @@ def _last_between(rule: RecurrenceRule, since: float, time: float) -> float:
         last = found
         middle = (last + end) // 2
         found = after(middle)
-        if found >= time:  # then the last one is no later than that
+        if found >= time:  # The last time is at or before `middle`.
             end, found = middle, after(last)
     return last
 
 
 async def completed_times(coordinator: Coordinator, key: Key, first: float, last: float) -> frozenset[float]:
-    """Due times between these that have a completed run."""
+    """Return the scheduled times from `first` to `last` that have a completed run."""
     times: set[float] = set()
     below = 1 << 62
     while lines := await coordinator.stores.recorded(log_owner_of(key), below=below, limit=_LOG_PAGE_SIZE):

@@ -1,4 +1,4 @@
-"""Of due times; `background.py` counts them on the node that leads. And of triggers."""
+"""The metrics of schedules, which `background.py` counts on the leader, and of message triggers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the routes of schedules answer."""
+"""The OpenAPI response schemas of the schedule routes."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What is to be decided next about a schedule: pure, by the clock that it is given.
+"""Computes the next decision for a schedule. The functions are pure: the current time is an argument.
 
-A due time may start until the next one comes, or for `start_within`; after that it is missed. Of those that a calendar
-has moved to one moment the last one starts, and covers the others.
+A run can start until the next scheduled time, or for `start_within` if that is set. After that, it is missed. If a
+calendar moves several runs to the same time, only the last one starts, and it covers the others.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ from node.features.triggers.time_format import time_text
 from node.language.v2.expressions.time_zones import zone_of
 
 LINES_MAX: Final = 1000
-"""Due times that one entry of the log decides: some 15 ms of work, or 50 by a calendar."""
+"""The most scheduled times that one Raft log entry decides. They take about 15 ms, or 50 ms with a calendar."""
 
 
 IN_DOUBT: Final = "the cluster has begun again from a copy, and it may have run before: look, then run it"
 ALREADY_DECIDED: Final = "the schedule had already advanced"
 LATE_S: Final = 60.0
-"""A due time that could not start by then looks at its calendar again: it may have closed."""
+"""The delay after which a late run checks its calendar again, because a closure may have started."""
 
 
 @dataclass(frozen=True, slots=True)
 class AdvanceDecision:
-    """These are decided, and nothing starts. Without lines only the next due time is another."""
+    """A decision to log skipped or missed times and start nothing. Without `lines`, only the next time changes."""
 
     lines: list[ScheduleLogEntry]
     position: SchedulePosition
@@ -41,7 +41,7 @@ class AdvanceDecision:
 
 @dataclass(frozen=True, slots=True)
 class StartDecision:
-    """This one is to start."""
+    """A decision to start the run of a scheduled time."""
 
     due: ScheduledTime
     position: SchedulePosition
@@ -49,14 +49,14 @@ class StartDecision:
 
 @dataclass(frozen=True, slots=True)
 class LateDecision:
-    """It could not start yet, and should have ended by now."""
+    """A decision to report a run that could not start and is already past its deadline."""
 
     due: ScheduledTime
 
 
 @dataclass(frozen=True, slots=True)
 class Timetable:
-    """A schedule with its calendar, and by which rules its due times are computed."""
+    """Computes the times of a schedule from its definition and its calendar."""
 
     name: str
     definition: ScheduleDefinition
@@ -64,7 +64,7 @@ class Timetable:
     rules_version: str
 
     def after(self, watermark: Watermark) -> ScheduledTime | None:
-        """The due time behind a mark."""
+        """Return the first scheduled time after the watermark, or None if there is none."""
         rule = self.definition.rule
         if rule is None:
             return None
@@ -72,13 +72,13 @@ class Timetable:
         return next_scheduled_time(rule, self.calendar, self.definition.body.on_closed, watermark, spread_s)
 
     def closed_reason(self, moment: float) -> str:
-        """Why nothing may start then; "": it may."""
+        """Return why the calendar is closed at this time, or "" if it is open."""
         if self.calendar is None:
             return ""
         return self.calendar.why_closed(local_time_at(moment, zone_of(self.definition.zone))[0])
 
     def position_at(self, watermark: Watermark, due: ScheduledTime | None) -> SchedulePosition:
-        """The schedule is at this mark, and this is next."""
+        """Return the position of a schedule that has this watermark and `due` as its next time."""
         if due is None:
             return SchedulePosition(watermark, 0.0, 0.0, self.rules_version)
         return SchedulePosition(watermark, due.start, due.time, self.rules_version)
@@ -87,7 +87,10 @@ class Timetable:
 def next_step(
     timetable: Timetable, progress: ScheduleProgress, now: float, refused: str = ""
 ) -> AdvanceDecision | StartDecision | LateDecision | None:
-    """None: nothing is due, and the place is right. `refused`: why the next one could not start so far."""
+    """Return the next decision, or None if nothing is due and the stored progress is up to date.
+
+    `refused` is the error that has prevented the next run from starting so far.
+    """
     watermark = progress.mark
     lines: list[ScheduleLogEntry] = []
     due = timetable.after(watermark)
@@ -105,7 +108,7 @@ def next_step(
         watermark, due = due.mark, following
     position = timetable.position_at(watermark, due)
     if not progress.rules and due is not None and due.start <= now:
-        position = replace(position, rules="")  # those are in doubt, too
+        position = replace(position, rules="")  # The remaining overdue times are also in doubt.
     if not lines and (position.start, position.time, position.rules) == (
         progress.start,
         progress.time,
@@ -116,7 +119,7 @@ def next_step(
 
 
 def skip_pending_times(timetable: Timetable, watermark: Watermark, now: float) -> list[ScheduleLogEntry]:
-    """Decisions about what is due and starts later, when somebody changes that: it does not start."""
+    """Return log entries that skip the runs that are due but still delayed when their schedule is changed."""
     lines: list[ScheduleLogEntry] = []
     due = timetable.after(watermark)
     while due is not None and due.time <= now and len(lines) < LINES_MAX:
@@ -155,7 +158,7 @@ def _skipped_or_missed(
     now: float,
     refused: str,
 ) -> ScheduleLogEntry | None:
-    """The decision about a due time that has come and does not start; None: it is to start."""
+    """Return the log entry for a run that is due and must not start, or None if it should start."""
     if progress.paused is not None:
         return _log_entry("skipped", due, paused_text(progress.paused))
     if due.closed:
@@ -180,7 +183,7 @@ def _log_entry(what: str, due: ScheduledTime, reason: str) -> ScheduleLogEntry:
 
 
 def _merge_consecutive(lines: list[ScheduleLogEntry]) -> list[ScheduleLogEntry]:
-    """Equal ones in a row are one."""
+    """Merge consecutive log entries that have the same outcome and reason."""
     joined: list[ScheduleLogEntry] = []
     for line in lines:
         last = joined[-1] if joined else None

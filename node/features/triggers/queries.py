@@ -1,4 +1,4 @@
-"""What any node may ask the leader about schedules and calendars."""
+"""The leader queries and mutations for schedules and calendars."""
 
 from __future__ import annotations
 
@@ -127,37 +127,37 @@ _UPCOMING_MAX: Final = 1000
 _LIST_MAX: Final = 500
 _LOG_MAX: Final = 500
 _CALENDARS_BYTES_MAX: Final = 1024 * 1024
-"""Of the calendars in one page: each may have ten thousand days."""
+"""The size limit of a page of calendars. One calendar can list ten thousand days."""
 _CHUNK_SIZE: Final = 50
-"""Due times that are worked out between two turns of the event loop of the leader: some 2 ms."""
+"""The number of scheduled times that the leader computes before it yields to the event loop (about 2 ms)."""
 _START_POLLS_MAX, _PAUSE_S = 20, 0.05
 _TRIES: Final = 10
-"""A change goes on from the mark that it has seen; while due times are decided that may move."""
+"""The most attempts at an update. An attempt fails if a concurrent decision has moved the watermark."""
 
 
 class SchedulePage(Struct, frozen=True, array_like=True):
-    """In the order of names."""
+    """A page of schedules, sorted by name."""
 
     items: list[ScheduleView]
     cursor: str | None
 
 
 class CalendarPage(Struct, frozen=True, array_like=True):
-    """In the order of names. There are fewer where they are long."""
+    """A page of calendars, sorted by name. It has fewer items if the calendars are large."""
 
     items: list[CalendarView]
     cursor: str | None
 
 
 class ScheduleLogPage(Struct, frozen=True, array_like=True):
-    """Newest first."""
+    """A page of a schedule's log, newest first."""
 
     lines: list[ScheduleLogEntry]
     cursor: int | None
 
 
 class GetSchedule(Query[ScheduleView], frozen=True, tag=1):
-    """One of them. Raises NotFound."""
+    """Returns one schedule. Raises `NotFound`."""
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -169,7 +169,7 @@ class GetSchedule(Query[ScheduleView], frozen=True, tag=1):
 
 
 class ListSchedules(Query[SchedulePage], frozen=True, tag=2):
-    """Those of a tenant."""
+    """Lists the schedules of a tenant that the caller may see."""
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -197,7 +197,7 @@ class ListSchedules(Query[SchedulePage], frozen=True, tag=2):
 
 
 class ListScheduledTimes(Query[list[ScheduledTimeView]], frozen=True, tag=3):
-    """Due times to come, up to a moment, of a schedule or of what somebody types: then `definition` is set."""
+    """Lists the upcoming times of a schedule up to `until`. If `definition` is set, previews that instead."""
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -232,14 +232,14 @@ class ListScheduledTimes(Query[list[ScheduledTimeView]], frozen=True, tag=3):
 
 
 def _check_version_exists(leader: Coordinator, tenant: str, workflow_id: str, pin: VersionPin) -> None:
-    """Raises NotFound for a label or version that a workflow lacks. That it is not registered, the command says."""
+    """Raise `NotFound` if the workflow lacks the label or version. The command reports an unregistered workflow."""
     workflow = leader.state.workflows.get(key_of(tenant, workflow_id))
     if workflow is not None and isinstance(why := resolve(workflow, workflow_id, pin, 0), str):
         raise NotFound(why)
 
 
 class ManualRunPlan(Struct, frozen=True, array_like=True):
-    """What a run that somebody asks for is made of."""
+    """The definition, inputs and period of a manually requested run."""
 
     definition: Plain
     inputs: Value | None
@@ -248,8 +248,10 @@ class ManualRunPlan(Struct, frozen=True, array_like=True):
 
 
 class PlanManualRun(Query[ManualRunPlan], frozen=True, tag=6):
-    """Of one for a due time of the past, or for this moment: then it covers the time since the last run. Raises
-    NotFound, RequestInvalid for a time that was not due."""
+    """Plans a manual run for a past scheduled time or, without `time`, for the period since the last run.
+
+    Raises `NotFound`, or `RequestInvalid` if `time` was not a scheduled time.
+    """
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -264,7 +266,7 @@ class PlanManualRun(Query[ManualRunPlan], frozen=True, tag=6):
         definition = definition_of(schedule.definition)
         inputs = schedule.inputs or None
         row = INCOMPLETE_RUNS.of(leader.state).get((*key, self.time)) if self.time is not None else None
-        if self.time is not None and row is not None:  # it was due, perhaps by an earlier rule
+        if self.time is not None and row is not None:  # It was scheduled, possibly by an earlier rule.
             return ManualRunPlan(schedule.definition, inputs, self.time, row.since)
         if self.time is None or definition.rule is None:
             return ManualRunPlan(
@@ -284,7 +286,7 @@ class PlanManualRun(Query[ManualRunPlan], frozen=True, tag=6):
 
 
 class GetScheduleLog(Query[ScheduleLogPage], frozen=True, tag=4):
-    """What became of due times. `below`: the cursor of the page before."""
+    """Returns a page of a schedule's log. `below` is the cursor of the previous page."""
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -301,7 +303,7 @@ class GetScheduleLog(Query[ScheduleLogPage], frozen=True, tag=4):
         found = await leader.stores.recorded(log_owner_of(key), below=below, limit=limit + 1)
         rows = {row.line: decode_log_entry(row.row) for row in found}
         if progress.open is not None and progress.number < below:
-            rows.setdefault(progress.number, progress.open)  # it may have been written meanwhile
+            rows.setdefault(progress.number, progress.open)  # It may have been flushed in the meantime.
         numbers = sorted(rows, reverse=True)[:limit]
         return ScheduleLogPage(
             [rows[number] for number in numbers], numbers[-1] if len(rows) > limit else None
@@ -309,7 +311,7 @@ class GetScheduleLog(Query[ScheduleLogPage], frozen=True, tag=4):
 
 
 class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
-    """Make a schedule, or change it. Raises RequestInvalid, NotFound, Conflict, Overloaded."""
+    """Creates or updates a schedule. Raises `RequestInvalid`, `NotFound`, `Conflict` or `Overloaded`."""
 
     asked_by = "any node"
     tenant: str
@@ -317,7 +319,7 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
     definition: Plain
     inputs: Value | None
     if_revision: int | None = None
-    hook: Value | None = None  # for its address, if it gets its first one
+    hook: Value | None = None  # The token for the webhook URL, used only if there is none yet.
     positions: PositionPolicy = ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ScheduleView:
@@ -331,12 +333,13 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
         )
         definition = read_definition(text)
         body, subscription = definition.body, definition.subscription
-        with suppress(AgreementNeeded):  # not before all is known to be there for them
+        # Require approval only after checking that the caller can see everything.
+        with suppress(AgreementNeeded):
             leader.authorizer.check_workflow(body.workflow)
         if existing is not None:
             get_authorized_schedule(leader, key)
         handler, handler_pin = split_name(body.tell or "")
-        for workflow in filter(None, (body.workflow, handler)):  # it starts both
+        for workflow in filter(None, (body.workflow, handler)):  # The schedule starts both.
             leader.authorizer.check_workflow(workflow)
             leader.authorizer.check_workflow(workflow, also=Permission.START)
         if isinstance(body.version, str) or handler_pin is not None:
@@ -375,19 +378,17 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
                 self.tenant, existing.changed_by, schedule.changed_by
             )
         if is_same and (old_trigger and old_trigger.pin) == (trigger and trigger.pin):
-            return schedule_view(leader, key, _UPCOMING_COUNT)  # it goes on as it is
-        if (
-            definition.rule is not None and ENCRYPTED_MARKER not in schedule.inputs
-        ):  # an event may bring anything
+            return schedule_view(leader, key, _UPCOMING_COUNT)  # Nothing has changed.
+        # Inputs from events cannot be checked in advance.
+        if definition.rule is not None and ENCRYPTED_MARKER not in schedule.inputs:
             now = leader.consensus_wall_time()
             given = render_inputs(schedule.inputs, schedule_variables(self.name, definition, now, now))
             await leader.check_inputs(self.tenant, body.workflow, body.version, given)
         for _ in range(_TRIES):
             before, existing = await wait_until_caught_up(leader, key), SCHEDULES.of(leader.state).get(key)
             now = wall = leader.consensus_wall_time()
-            if (
-                before is not None and existing is not None
-            ):  # the clock may have gone back: nothing is due twice
+            # No time may run twice, even if the clock went back.
+            if before is not None and existing is not None:
                 now = max(now, watermark_timestamp(before.mark, definition_of(existing.definition).zone))
             timetable = load_timetable(leader.state, key, schedule)
             watermark = _watermark_after_save(timetable, existing, before, now)
@@ -428,7 +429,7 @@ class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):
 
 
 class RotateWebhookUrl(Mutation[ScheduleView], frozen=True, tag=133):
-    """Another address for a hook. Raises NotFound."""
+    """Replaces the secret URL of a webhook. Raises `NotFound`."""
 
     asked_by = "any node"
     tenant: str
@@ -443,7 +444,7 @@ class RotateWebhookUrl(Mutation[ScheduleView], frozen=True, tag=133):
 
 
 class DeleteSchedule(Mutation[None], frozen=True, tag=122):
-    """Raises NotFound, Conflict."""
+    """Deletes a schedule. Raises `NotFound` or `Conflict`."""
 
     asked_by = "any node"
     tenant: str
@@ -456,7 +457,7 @@ class DeleteSchedule(Mutation[None], frozen=True, tag=122):
         except NotFound:
             if not in_doubt:
                 raise
-        except Conflict:  # it names them all
+        except Conflict:  # The message may name schedules that the caller must not see.
             dependents = list(SCHEDULES.of(leader.state).dependents((self.tenant, self.name)))
             if visible_schedules(leader, self.tenant, dependents) == dependents:
                 raise
@@ -466,7 +467,7 @@ class DeleteSchedule(Mutation[None], frozen=True, tag=122):
 
 
 class PauseSchedule(Mutation[ScheduleView], frozen=True, tag=123):
-    """Pause it, or let it go on. Raises NotFound."""
+    """Pauses or resumes a schedule. Raises `NotFound`."""
 
     asked_by = "any node"
     tenant: str
@@ -491,7 +492,7 @@ class PauseSchedule(Mutation[ScheduleView], frozen=True, tag=123):
 
 
 class PutCalendar(Mutation[CalendarView], frozen=True, tag=129):
-    """Say which days are closed. Raises Overloaded."""
+    """Creates or updates a calendar. Raises `Overloaded`."""
 
     asked_by = "any node"
     tenant: str
@@ -511,7 +512,7 @@ class PutCalendar(Mutation[CalendarView], frozen=True, tag=129):
 
 
 class DeleteCalendar(Mutation[None], frozen=True, tag=130):
-    """Raises NotFound, Conflict."""
+    """Deletes a calendar. Raises `NotFound` or `Conflict`."""
 
     asked_by = "any node"
     tenant: str
@@ -523,7 +524,7 @@ class DeleteCalendar(Mutation[None], frozen=True, tag=130):
         except NotFound:
             if not in_doubt:
                 raise
-        except Conflict:  # it names them all
+        except Conflict:  # The message may name schedules that the caller must not see.
             users = schedules_by_calendar(leader, self.tenant).get(self.name, [])
             if visible_schedules(leader, self.tenant, users) == users:
                 raise
@@ -531,7 +532,7 @@ class DeleteCalendar(Mutation[None], frozen=True, tag=130):
 
 
 class ListCalendars(Query[CalendarPage], frozen=True, tag=5):
-    """Those of a tenant in the order of names, or the one of this name. Raises NotFound."""
+    """Lists a tenant's calendars by name, or only the one called `name`. Raises `NotFound`."""
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -567,8 +568,10 @@ class ListCalendars(Query[CalendarPage], frozen=True, tag=5):
 
 
 async def wait_until_caught_up(leader: Coordinator, key: Key) -> ScheduleProgress | None:
-    """Where a schedule is once all that was due up to this moment is decided. What is about to start has a moment for
-    that: then it is missed."""
+    """Return a schedule's progress once all its times up to now are decided, or None if it does not exist.
+
+    A run that is about to start gets a short grace period, and is then recorded as missed.
+    """
     await _wait_for_cluster_time(leader)
     polls_left = _START_POLLS_MAX
     while True:
@@ -591,16 +594,21 @@ async def wait_until_caught_up(leader: Coordinator, key: Key) -> ScheduleProgres
 
 
 async def _wait_for_cluster_time(leader: Coordinator) -> None:
-    """A new leader has only its own clock for a second: if that is wrong, times to come would be decided as passed."""
-    while leader.is_leading and leader.leader.timers.wall() < 0.0:  # noqa: ASYNC110 - clocks tell nobody
+    """Wait until the leader has compared its clock with those of the other voters.
+
+    For about a second, a new leader has only its own clock. If that is wrong, future times would be treated as past.
+    """
+    while leader.is_leading and leader.leader.timers.wall() < 0.0:  # noqa: ASYNC110 - no event to await
         await asyncio.sleep(_PAUSE_S)
 
 
 def _watermark_after_save(
     timetable: Timetable, existing: Schedule | None, before: ScheduleProgress | None, now: float
 ) -> Watermark:
-    """The mark of a schedule that is written at this moment. With the same times as before it stays where it is: what
-    is due may start later, by its spread or a calendar, and is still to come."""
+    """Return the watermark for a schedule that is being saved.
+
+    If the rule is unchanged, the watermark stays, so that a run delayed by `spread` or a calendar still starts.
+    """
     definition = timetable.definition
     if (
         existing is not None
@@ -614,7 +622,7 @@ def _watermark_after_save(
 
 
 def read_definition(text: bytes) -> ScheduleDefinition:
-    """Raises RequestInvalid, with the place."""
+    """Parse a schedule definition. Raises `RequestInvalid` with the path of the invalid field."""
     try:
         return definition_of(text)
     except ScheduleInvalid as error:

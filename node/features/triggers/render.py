@@ -1,4 +1,4 @@
-"""Schedules as the API shows them."""
+"""Renders schedules, backfills and calendars as JSON for the API."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from node.language import codec
 
 
 def schedule_object(view: ScheduleView) -> dict[str, Any]:
-    """With what was written, and how it stands."""
+    """Render a schedule with its definition and its current status."""
     zone = definition_of(view.definition).zone
     definition = msgspec_json.decode(view.definition)
     if view.inputs is not None:
@@ -57,7 +57,7 @@ def _trigger_object(view: TriggerView) -> dict[str, Any]:
 
 
 def describe_when(text: bytes) -> str:
-    """When it is due, for people."""
+    """Describe in plain English when the schedule with this JSON definition runs."""
     definition = definition_of(text)
     if definition.rule is not None:
         return describe_rule(definition.rule)
@@ -74,7 +74,7 @@ def describe_when(text: bytes) -> str:
 
 
 def scheduled_time_object(due: ScheduledTimeView, zone: str) -> dict[str, Any]:
-    """A due time to come."""
+    """Render an upcoming scheduled time."""
     found: dict[str, Any] = {"time": format_local_time(due.time, zone)}
     if due.start != due.time:
         found["starts_at"] = format_local_time(due.start, zone)
@@ -85,7 +85,7 @@ def scheduled_time_object(due: ScheduledTimeView, zone: str) -> dict[str, Any]:
 
 
 def log_entry_object(line: ScheduleLogEntry, zone: str) -> dict[str, Any]:
-    """A line of the log."""
+    """Render an entry of a schedule's log."""
     found: dict[str, Any] = {"what": line.what, "time": format_local_time(line.time, zone)}
     if line.count > 1:
         found |= {"until": format_local_time(line.until, zone), "count": line.count}
@@ -108,7 +108,7 @@ def log_entry_object(line: ScheduleLogEntry, zone: str) -> dict[str, Any]:
 
 
 def backfill_object(view: BackfillView) -> dict[str, Any]:
-    """How far it is; of a plan the first due times that it would start."""
+    """Render a backfill with its progress. A dry run also lists the first times that it would start."""
     row = view.backfill
     found: dict[str, Any] = {
         "id": view.id or None,
@@ -131,7 +131,7 @@ def backfill_object(view: BackfillView) -> dict[str, Any]:
 
 
 def calendar_object(view: CalendarView) -> dict[str, Any]:
-    """With who goes by it."""
+    """Render a calendar with the schedules that use it."""
     return {
         "name": view.name,
         "definition": msgspec_json.decode(view.definition),

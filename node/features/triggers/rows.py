@@ -1,7 +1,7 @@
-"""What is replicated of schedules: the rows of their tables, and what holds between them.
+"""The replicated tables of schedules, and their row types.
 
-`Place` has how far a schedule is. Its `mark` says, on the local calendar, up to which due time all is decided: whoever
-decides about the next one says which mark he goes on from, and changes nothing if another was faster.
+`ScheduleProgress.mark` is a watermark in local time: all scheduled times up to it are decided. Each decision states the
+watermark that it was computed from, and has no effect if another decision has moved the watermark first.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from node.features.triggers.recurrence.watermarks import Watermark
 
 NAME: Final = "schedules"
 _SOON_S: Final = 60.0
-"""A new leader has all of its alarms by then."""
+"""The time within which a new leader has set all its alarms."""
 _SOON_CHUNK_SIZE, _LATER_CHUNK_SIZE = 1000, 400
-"""Places in one part of the alarms: few of the first ones come soon, and all the others are set."""
+"""The rows scanned per chunk in the two passes that set alarms. The first pass sets only the few imminent ones."""
 Key = tuple[str, str]
 """(tenant, name)"""
 K = TypeVar("K", bound=tuple[Any, ...])
@@ -32,95 +32,99 @@ R = TypeVar("R")
 
 
 class Schedule(Struct, array_like=True, frozen=True, gc=False):
-    """What somebody has written, and of it what `apply` needs. Belongs to the slice of its tenant and name."""
+    """A schedule's definition, with the fields that `apply` needs. It belongs to the slice of its tenant and name."""
 
     definition: bytes  # JSON, without `inputs`
-    inputs: bytes  # encoded, perhaps sealed; b"": none
+    inputs: bytes  # Encoded, possibly encrypted. Empty if there are none.
     revision: int
     changed_at: float
     changed_by: str
     workflow: str
     after: tuple[str, ...]
-    tell: str  # "": nobody; with `@` from feature level 10 on
+    tell: str  # The failure handler, or "". It can contain `@` from feature level 10 on.
     pause_after: int  # 0: never
     calendar: str = ""
-    event: str = ""  # the type of events that start it
-    hook: bytes = b""  # the part of its address that nobody guesses: encoded, perhaps sealed
-    connection: str = ""  # of its trigger
+    event: str = ""  # The event type that starts the schedule.
+    hook: bytes = b""  # The secret token in the webhook URL. Encoded, possibly encrypted.
+    connection: str = ""  # The connection of the message trigger.
 
 
 class ScheduleLogEntry(Struct, array_like=True, frozen=True, gc=False):
-    """A decision about a due time, or `count` equal ones in a row. In history.db for as long as executions."""
+    """The outcome of one scheduled time, or of `count` consecutive times with the same outcome.
 
-    what: str  # started, skipped, missed; refused, of what a hook was sent or a trigger has read
-    time: float  # the due time
-    until: float  # the last one of several
+    Entries are retained in history.db for as long as executions.
+    """
+
+    what: str  # started, skipped or missed; refused for a rejected delivery or message
+    time: float  # The scheduled time.
+    until: float  # The last scheduled time of a merged entry.
     count: int = 1
     reason: str = ""
     execution_id: str = ""
-    since: float = 0.0  # of a run: it covers the time from then on
-    status: str = ""  # of a run: how it has ended
+    since: float = 0.0  # The start of the period that the run covers.
+    status: str = ""  # The final status of the run.
     ended_at: float = 0.0
-    batch: str = ""  # the backfill that it is of
-    by: str = ""  # who asked for it; "": it was due
-    delivery: str = ""  # what a hook was sent
+    batch: str = ""  # The ID of the run's backfill.
+    by: str = ""  # The user who requested the run. Empty for an automatic run.
+    delivery: str = ""  # The ID of the webhook delivery.
 
 
 class ScheduleProgress(Struct, array_like=True, frozen=True, gc=False):
-    """How far a schedule is. Belongs to the slice of its tenant and name."""
+    """A schedule's watermark, next time and recent results. It belongs to the slice of its tenant and name."""
 
     mark: Watermark
-    start: float  # when the next due time may start, in Unix seconds; 0: there is none
-    time: float  # that due time itself
-    rules: str  # version of the rules of time zones by which these were computed; "": see Places.begin_again
-    since: float  # due time of the last run that was started; at first, the due time before
-    number: int  # of the last line of its log
-    open: ScheduleLogEntry | None = None  # the last line, while it may still grow
+    start: float  # The Unix time at which the next run may start, or 0 if there is none.
+    time: float  # The scheduled time of the next run.
+    rules: str  # The version of the time zone rules that gave these times. Empty after a restore from a copy.
+    since: float  # The scheduled time of the last started run. Initially, the time before the first run.
+    number: int  # The number of the last log entry.
+    open: ScheduleLogEntry | None = None  # The last log entry, while others can still be merged into it.
     paused: PauseInfo | None = None
-    failures: int = 0  # in a row
-    took_s: tuple[float, ...] = ()  # the last runs that completed
-    told_late: float = 0.0  # the due time of which was told that it is late, though nothing had started
-    last: ScheduleLogEntry | None = None  # the newest run that was started
+    failures: int = 0  # The number of consecutive failures.
+    took_s: tuple[float, ...] = ()  # The durations of the last completed runs.
+    told_late: float = 0.0  # The last scheduled time that was reported as late without having started.
+    last: ScheduleLogEntry | None = None  # The most recently started run.
 
 
 class IncompleteRun(Struct, array_like=True, frozen=True):
-    """A due time without a completed run: those that come after it wait. Belongs to the slice of its schedule."""
+    """A scheduled time without a completed run, which blocks dependents. It belongs to the slice of its schedule."""
 
     what: str  # missed, or the status of its run
     since: float
     execution_id: str
-    first: float = 0.0  # of several that were missed in a row, up to the time of the row; 0: it is one
+    # The first of consecutive missed times that end at the row's time. 0 for a single time.
+    first: float = 0.0
 
 
 class Backfill(Struct, array_like=True, frozen=True):
-    """A second mark, over the past. Belongs to the slice of its schedule."""
+    """A backfill, which moves its own watermark through past times. It belongs to the slice of its schedule."""
 
     first: float
     last: float
     mark: Watermark
-    most: int  # runs at once
-    again: bool  # also due times that have a completed run
+    most: int  # The concurrency limit.
+    again: bool  # Whether times that have a completed run are run again.
     by: str
     created_at: float
-    planned: int = 0  # due times in it
+    planned: int = 0  # The number of runs to start.
     started: int = 0
     left_out: int = 0
     completed: int = 0
     failed: int = 0
     status: str = "running"  # running, paused, done, cancelled
-    since: float = 0.0  # the due time before the next one
+    since: float = 0.0  # The start of the period that the next run covers.
 
 
 class WebhookDelivery(Struct, array_like=True, frozen=True):
-    """What a hook was sent, one of the last: to be taken again. Belongs to the slice of its schedule."""
+    """A recent webhook delivery, stored for replay. It belongs to the slice of its schedule."""
 
     at: float
-    event: bytes  # encoded, perhaps sealed; b"": it was too big to keep
+    event: bytes  # Encoded, possibly encrypted. Empty if it was too large to store.
     reason: str = ""  # why it was refused
 
 
 class CalendarRow(Struct, array_like=True, frozen=True):
-    """Which days are closed, as JSON. Belongs to its tenant."""
+    """A stored calendar with its JSON definition. It belongs to its tenant."""
 
     definition: bytes
     revision: int
@@ -129,7 +133,7 @@ class CalendarRow(Struct, array_like=True, frozen=True):
 
 
 class SchedulePosition(Struct, array_like=True, frozen=True):
-    """Where a schedule is after a decision."""
+    """The watermark and the next time of a schedule after a decision."""
 
     mark: Watermark
     start: float
@@ -138,25 +142,28 @@ class SchedulePosition(Struct, array_like=True, frozen=True):
 
 
 class RunClaim(Struct, array_like=True, frozen=True):
-    """What `commands.Start` says of a run. `before`: the mark that it goes on from; None: it is asked for, not due."""
+    """The schedule-specific part of a `commands.Start`.
+
+    `before` is the expected watermark. It is None if a request, not a scheduled time, caused the run.
+    """
 
     before: Watermark | None
     moved: SchedulePosition | None
     by: str = ""
     delivery: str = ""
-    event: bytes = b""  # what that was, to be kept; perhaps sealed
-    step: LedgerStep | None = None  # of a trigger
+    event: bytes = b""  # The content of the delivery to store, possibly encrypted.
+    step: LedgerStep | None = None  # Set only for a message trigger.
 
 
 class ScheduleProgressRows(PackedRows[Key, ScheduleProgress]):
-    """How far each schedule is."""
+    """The progress rows of all schedules."""
 
     __slots__ = ()
 
     decoder = msgspec.msgpack.Decoder(ScheduleProgress)
 
     def timers(self, now: float) -> Iterable[Sequence[TimerSet]]:
-        """See Rows."""
+        """Yield the alarms of all schedules in chunks, with the imminent ones first."""
         soon, keys = now + _SOON_S, list(self)
         for after, until, count in ((0.0, soon, _SOON_CHUNK_SIZE), (soon, inf, _LATER_CHUNK_SIZE)):
             for first in range(0, len(keys), count):
@@ -167,14 +174,18 @@ class ScheduleProgressRows(PackedRows[Key, ScheduleProgress]):
                 ]
 
     def reset_after_recovery(self) -> None:
-        """See Rows. What was due since may have run, so a leader looks at each schedule before it starts anything."""
+        """Flag all schedules as in doubt after a restore.
+
+        Times since the copy was made may already have run, so the leader checks each schedule before it starts
+        anything.
+        """
         for key, progress in list(self.items()):
             if progress.start:
                 self[key] = replace(progress, rules="")
 
 
 class PerScheduleRows(Rows[K, R]):
-    """Rows of schedules: (tenant, name, what tells them apart)."""
+    """Rows with the key (tenant, schedule name, subkey), indexed by schedule."""
 
     __slots__ = ("_by_schedule",)
 
@@ -193,30 +204,28 @@ class PerScheduleRows(Rows[K, R]):
             del self._by_schedule[key[:2]]
 
     def load(self, rows: Iterable[tuple[K, R]]) -> None:
-        """See Rows."""
         super().load(rows)
         for key in self:
             self._by_schedule.setdefault(key[:2], {})[key[2]] = None
 
     def keys_for(self, key: Key) -> list[Any]:
-        """What its rows are called, in order."""
+        """Return the sorted subkeys of a schedule's rows."""
         return sorted(self._by_schedule.get(key, ()))
 
     def check_invariants(self) -> None:
-        """See Rows."""
         assert {(*key, each) for key, rows in self._by_schedule.items() for each in rows} == set(self)
 
 
 class IncompleteRunRows(PerScheduleRows[tuple[str, str, float], IncompleteRun]):
-    """By due time."""
+    """The incomplete runs of each schedule, by scheduled time."""
 
 
 class DeliveryRows(PerScheduleRows[tuple[str, str, str], WebhookDelivery]):
-    """By id, which sorts by age."""
+    """The stored deliveries of each schedule, by ID. IDs sort by age."""
 
 
 class BackfillRows(PerScheduleRows[tuple[str, str, str], Backfill]):
-    """By id, which sorts by age. `running`: those that a leader looks after; most have ended."""
+    """The backfills of each schedule, by ID. Most have ended, so `running` indexes those that the leader drives."""
 
     __slots__ = ("running",)
 
@@ -236,28 +245,26 @@ class BackfillRows(PerScheduleRows[tuple[str, str, str], Backfill]):
         self.running.pop(key, None)
 
     def load(self, rows: Iterable[tuple[tuple[str, str, str], Backfill]]) -> None:
-        """See Rows."""
         super().load(rows)
         self.running = {key: None for key, row in self.items() if row.status == "running"}
 
     def reset_after_recovery(self) -> None:
-        """See Rows. Nobody knows how far they came."""
+        """Pause the running backfills after a restore, because their real progress is unknown."""
         for key in list(self.running):
             self[key] = replace(self[key], status="paused")
 
     def check_invariants(self) -> None:
-        """See Rows."""
         super().check_invariants()
         assert set(self.running) == {key for key, row in self.items() if row.status == "running"}
 
 
 def timer_of(key: Key, start: float) -> TimerSet:
-    """The leader is told when the next due time may start: by the wall clock, as people mean it."""
+    """Return the alarm for a schedule's next start. It follows the wall clock, as users expect."""
     return TimerSet(TimerKey(f"{NAME}/{key[0]}/{key[1]}", ROW_TIMER, (), 0), start, True)
 
 
 def key_of_timer(row: str) -> Key:
-    """The schedule of a timer that has rung."""
+    """Return the key of the schedule whose alarm has fired."""
     tenant, _, name = row.partition("/")
     return tenant, name
 
@@ -266,13 +273,16 @@ decode_log_entry: Final = msgspec.msgpack.Decoder(ScheduleLogEntry).decode
 
 
 def log_number_at(now: float) -> int:
-    """What a line that is written now is called at least: those of an earlier schedule of this name are behind. It had
-    up to a thousand in one entry of the log, and entries are more than a millisecond apart."""
+    """Return the lowest number for a log entry that is written now.
+
+    It is higher than all numbers of a deleted schedule with the same name: one Raft log entry uses at most a thousand
+    numbers, and such entries are more than a millisecond apart.
+    """
     return int(now * 1_000_000)
 
 
 def log_owner_of(key: Key) -> str:
-    """Whose lines these are in history.db."""
+    """Return the owner under which a schedule's log is stored in history.db."""
     return f"{NAME}/{key[0]}/{key[1]}"
 
 

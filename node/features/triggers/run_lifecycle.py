@@ -1,7 +1,8 @@
-"""What becomes of due times, in `apply`: each gets one decision, with its start in the same entry of the log.
+"""Tracks the runs of schedules in the replicated state. This code runs inside `apply`.
 
-`Schedules` is told by the coordinator of the starts and ends of its runs (run/starters.py). What a decision changes for
-others follows at once: runs that wait for it go on, and whoever is to be told of trouble is started.
+Each scheduled time gets exactly one decision, which is in the same log entry as the start of its run. The coordinator
+notifies `ScheduleRows` when a run starts or ends (node/coordinator/run/lifecycle/triggers.py). The consequences are
+applied immediately: dependent runs are unblocked, and failure handlers are started.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ _FAILURE_HANDLER_INPUTS: Final = ("schedule", "time", "what", "reason", "executi
 
 
 class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
-    """Every schedule, and which come after which."""
+    """The rows of all schedules, indexed by tenant, event type and `after` dependency."""
 
     __slots__ = ("_dependents", "_events", "_names")
 
@@ -85,9 +86,9 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
 
     def __init__(self) -> None:
         super().__init__()
-        self._dependents: dict[Key, dict[str, None]] = {}  # schedule -> names of those that wait for it
-        self._events: dict[Key, dict[str, None]] = {}  # (tenant, type) -> names of those that it starts
-        self._names: dict[str, dict[str, None]] = {}  # by tenant
+        self._dependents: dict[Key, dict[str, None]] = {}  # schedule -> names of its dependents
+        self._events: dict[Key, dict[str, None]] = {}  # (tenant, event type) -> schedule names
+        self._names: dict[str, dict[str, None]] = {}  # tenant -> schedule names
 
     def __setitem__(self, key: Key, schedule: Schedule) -> None:
         self._remove_from_indexes(key)
@@ -99,13 +100,16 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
         super().__delitem__(key)
 
     def load(self, rows: Iterable[tuple[Key, Schedule]]) -> None:
-        """See Rows."""
         super().load(rows)
         for key, schedule in self.items():
             self._add_to_indexes(key, schedule)
 
     def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
-        """See Rows. One that tells a workflow has no name here: who sees that workflow need not see the schedule."""
+        """Yield the workflow calls that a tenant's schedules make.
+
+        The call of a failure handler does not name its schedule, because a user who can see the handler may have no
+        access to the schedule.
+        """
         for name in self._names.get(tenant, ()):
             row = self[tenant, name]
             given = (
@@ -145,21 +149,21 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
                 del self._events[key[0], known.event]
 
     def names(self, tenant: str) -> Collection[str]:
-        """Of the schedules of a tenant, in no order."""
+        """Return the names of a tenant's schedules, in no particular order."""
         return self._names.get(tenant, {})
 
     def dependents(self, key: Key) -> list[str]:
-        """Names of the schedules that come after this one."""
+        """Return the names of the schedules that list this one in `after`."""
         return sorted(self._dependents.get(key, ()))
 
     def started_by(self, tenant: str, event: str) -> list[str]:
-        """Names of the schedules that events of this type start."""
+        """Return the names of the schedules that events of this type start."""
         return sorted(self._events.get((tenant, event), ()))
 
     def find_cycle(self, key: Key, after: Iterable[str]) -> list[str]:
-        """The names of a circle that there would be if this one came after those; [] without one."""
+        """Return the dependency cycle that giving the schedule this `after` list would create, or [] if none."""
         tenant, name = key
-        dependent = dict.fromkeys(after, name)  # of each that was found, one that comes after it
+        dependent = dict.fromkeys(after, name)  # visited schedule -> one of its dependents
         found = list(dependent)
         while found:
             at = found.pop()
@@ -176,13 +180,12 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
         return []
 
     def check_invariants(self) -> None:
-        """See Rows."""
         rebuilt = ScheduleRows()
         rebuilt.load(self.items())
         assert (rebuilt._names, rebuilt._dependents) == (self._names, self._dependents)
         assert rebuilt._events == self._events
 
-    # ---- see Starters ------------------------------------------------------------------------------------------
+    # ---- implementation of `TriggerRows` -------------------------------------------------------------------
 
     def owner(self, tenant: str, name: str) -> str:
         """Return the user who saved the schedule last."""
@@ -192,7 +195,7 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
     def claim(
         self, t: Transition, start: Start, starter: TriggerOrigin, full: str
     ) -> TriggerOrigin | CommandRefused:
-        """See Starters."""
+        """Accept or reject the start of a run, and update the schedule's log and progress."""
         key = start.tenant, starter.name
         progress, claim = SCHEDULE_PROGRESS.of(t.state).get(key), _decode_claim(start.claim)
         if progress is None:
@@ -247,7 +250,7 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
                 left_out=backfill.left_out + (not id),
             )
         elif id and starter.since <= progress.since < starter.time:
-            # else the next one covers what it leaves out
+            # Advance `since` only if this leaves no gap. Otherwise the next run covers the gap.
             progress = replace(progress, since=starter.time, last=line)
         save_progress(t, key, progress if backfill is not None else advance_progress(progress, claim.moved))
         if rejection:
@@ -256,12 +259,12 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
         return replace(starter, line=progress.number, delivery=claim.delivery)
 
     def accepted(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
-        """See Starters."""
+        """Add a new run to the backlog if its schedule is paused."""
         if SCHEDULE_PROGRESS.of(t.state)[x.tenant, starter.name].paused is not None:
             add_to_backlog(t, x)
 
     def waits_for(self, state: State, x: Execution, starter: TriggerOrigin) -> str:
-        """See Starters."""
+        """Describe the paused backfill or the dependency that the run waits for, or return "" if there is none."""
         if starter.batch:
             backfill = BACKFILLS.of(state).get((x.tenant, starter.name, starter.batch))
             if backfill is not None and backfill.status == "paused":
@@ -287,20 +290,17 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
         )
 
     def describe(self, tenant: str, name: str) -> TriggerText:
-        """See Starters."""
         return trigger_text(name, self.get((tenant, name)))
 
     def paused_trigger(self, state: State, key: Key) -> PausedTrigger | None:
-        """See Starters."""
         paused = paused_of(state, key) if key in self else None
         return None if paused is None else paused_trigger(key, self[key], paused)
 
     def trigger_owners(self, state: State, key: Key) -> list[TriggerOwner]:
-        """See Starters."""
         return trigger_owners(state, key, self[key]) if key in self else []
 
     def late(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
-        """See Starters."""
+        """Start the failure handler for a run that has missed its deadline."""
         if x.gate == Gate.OPEN:
             reason = f"it has not ended by {time_text(starter.late)}"
         else:
@@ -313,13 +313,13 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
         start_failure_handler(t, (x.tenant, starter.name), starter.time, "late", reason, x.id)
 
     def ended(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
-        """See Starters."""
+        """Record the outcome of a run, handle a failure, and unblock dependent runs."""
         key = x.tenant, starter.name
         _record_end(t, key, x, starter)
         progress = SCHEDULE_PROGRESS.of(t.state).get(key)
         if progress is None:
-            return  # deleted since; one of this name that comes later has the log of both
-        has_times = key not in TRIGGERS.of(t.state)  # a message is no due time that others could miss
+            return  # The schedule was deleted. A later one with the same name inherits its log.
+        has_times = key not in TRIGGERS.of(t.state)  # Dependents wait for scheduled times, not for messages.
         if x.status == "completed":
             if has_times:
                 clear_incomplete(t, key, *_period(starter))
@@ -333,10 +333,11 @@ class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
                 record_incomplete(t, key, starter.time, IncompleteRun(x.status, starter.since, x.id))
             reason = x.error.message if x.error is not None else ""
             reason = mask_classified_text(reason) if x.key_rows else reason
-            if not starter.batch:  # data of long ago may be gone: that says nothing about the next due time
+            # Backfills do not count: old data may be gone, which says nothing about the next run.
+            if not starter.batch:
                 progress = self._pause_if_failing(t, key, replace(progress, failures=progress.failures + 1))
             start_failure_handler(t, key, starter.time, "failed", reason, x.id)
-        else:  # somebody wanted no more of it, so nobody waits for it
+        else:  # The run was stopped on purpose, so dependents do not wait for it.
             abandon_failed_run(t, key, starter.time, x.id)
         if progress.last is not None and progress.last.execution_id == x.id:
             progress = replace(progress, last=replace(progress.last, status=x.status, ended_at=x.finished_at))
@@ -356,12 +357,12 @@ SCHEDULES: Final = Table("schedules", "tenant TEXT, name TEXT, row BLOB", Schedu
 
 
 def paused_text(paused: PauseInfo) -> str:
-    """Why nothing starts."""
+    """Return the reason that is reported when a pause prevents a run."""
     return PAUSED_PREFIX + paused.by + (f": {paused.reason}" if paused.reason else "")
 
 
 def _rejection_reason(t: Transition, start: Start, starter: TriggerOrigin) -> str:
-    """Why a run cannot even wait for its turn; "": it can, or has it at once."""
+    """Return why a run can neither start nor be queued, or "" if it can."""
     runs = t.state.runs_of(NAME, start.tenant, starter.name)
     if starter.on_full == "reject":
         count, oldest = unavailable_slots(t, (start.tenant, starter.key), TURN)
@@ -377,8 +378,11 @@ def _rejection_reason(t: Transition, start: Start, starter: TriggerOrigin) -> st
 
 
 def count_waiting_runs(state: State, key: Key, limit: int | None) -> int:
-    """Those that wait for their turn. `most` of all have one at once; None: of each key, so they are counted, and with
-    them those that a budget holds: else every new key would be taken."""
+    """Return the number of runs that wait for a concurrency slot.
+
+    `limit` is the concurrency limit of the whole schedule. Pass None if the limit is per key. The runs are then counted
+    individually, including those that a budget blocks, because otherwise every new key would be accepted.
+    """
     runs = state.runs_of(NAME, *key)
     if limit is not None:
         return len(runs) - limit
@@ -393,7 +397,10 @@ def _claim_messages(
     step: LedgerStep,
     full: str,
 ) -> TriggerOrigin | CommandRefused:
-    """See `Starters.claim`. What has no room stays with its server, unless the schedule says `reject`."""
+    """Implement `TriggerRows.claim` for a message trigger.
+
+    Messages that exceed the capacity stay on the broker, unless the schedule's `on_full` is `reject`.
+    """
     key = start.tenant, starter.name
     if progress.paused is not None or not is_next_step(t.state, key, step):
         return CommandRefused("conflict", "it is not the next step of the partition's holder")
@@ -423,7 +430,11 @@ def _claim_messages(
 
 
 def _queue_full_reason(t: Transition, key: Key, starter: TriggerOrigin) -> str:
-    """Where runs have to be counted, that is done for each 64th only: so many more may come to wait."""
+    """Return a reason if too many runs are queued, or "" otherwise.
+
+    With a concurrency key, the runs must be counted. That is done only for every 64th run, so the queue can exceed its
+    limit by that many.
+    """
     limit, runs = t.state.limits.schedules.waiting_max, len(t.state.runs_of(NAME, *key))
     is_shared = starter.key != f"{NAME}/{starter.name}"
     if runs < limit or (is_shared and runs % 64):
@@ -434,12 +445,12 @@ def _queue_full_reason(t: Transition, key: Key, starter: TriggerOrigin) -> str:
 
 
 def _period(starter: TriggerOrigin) -> tuple[float, float]:
-    """Due times behind the first and up to the second are those of a run: its own at least."""
+    """Return the interval (since, until] that a run covers. It always includes the run's own scheduled time."""
     return min(starter.since, nextafter(starter.time, 0.0)), starter.time
 
 
 def _dependency_wait_reason(state: State, key: Key, since: float, until: float) -> str:
-    """Which run of this schedule, due behind `since` and up to `until`, has not completed; "": all have."""
+    """Describe a run of this schedule in (since, until] that has not completed, or return "" if all have."""
     progress, name = SCHEDULE_PROGRESS.of(state).get(key), key[1]
     if progress is None:
         return ""
@@ -462,13 +473,13 @@ def _dependency_wait_reason(state: State, key: Key, since: float, until: float) 
 
 
 def unblock_dependents(t: Transition, key: Key) -> None:
-    """Something has changed of this schedule: runs that wait for it may begin."""
+    """Start the runs of dependent schedules that no longer wait, after a change to this schedule."""
     for name in SCHEDULES.of(t.state).dependents(key):
         unblock_runs(t, (key[0], name))
 
 
 def unblock_runs(t: Transition, key: Key) -> None:
-    """Runs of this schedule that have their turn begin, if nothing keeps them."""
+    """Start the schedule's runs that have a concurrency slot and no longer wait for anything."""
     schedules = SCHEDULES.of(t.state)
     for x in list(t.state.runs_of(NAME, *key).values()):
         if x.gate != Gate.AFTER or x.starter is None or schedules.waits_for(t.state, x, x.starter):
@@ -478,7 +489,7 @@ def unblock_runs(t: Transition, key: Key) -> None:
 
 
 def cancel_waiting(t: Transition, key: Key, why: str, backfill_id: str = "") -> None:
-    """Runs that have not begun end here; of one backfill, if it is named."""
+    """Cancel the runs that have not started. If `backfill_id` is given, cancel only that backfill's runs."""
     for x in list(t.state.runs_of(NAME, *key).values()):
         if (
             x.gate == Gate.OPEN
@@ -493,11 +504,11 @@ def cancel_waiting(t: Transition, key: Key, why: str, backfill_id: str = "") -> 
         t.end(x, t.state.definitions[x.plan].program, "cancelled", error)
 
 
-# ---- how far a schedule is --------------------------------------------------------------------------------------
+# ---- schedule progress -------------------------------------------------------------------------------------
 
 
 def save_progress(t: Transition, key: Key, progress: ScheduleProgress) -> None:
-    """With the alarm for its next due time."""
+    """Store a schedule's progress, and update the alarm for its next scheduled time."""
     progress_rows = SCHEDULE_PROGRESS.of(t.state)
     before = progress_rows.get(key)
     previous_start = before.start if before is not None else 0.0
@@ -524,7 +535,7 @@ def _pause_changed(t: Transition, key: Key, *, is_paused: bool) -> None:
 
 
 def advance_progress(progress: ScheduleProgress, position: SchedulePosition | None) -> ScheduleProgress:
-    """Its mark and next due time are these; None: they stay."""
+    """Return the progress with the watermark and next time of `position`, or unchanged if that is None."""
     if position is None:
         return progress
     return replace(
@@ -535,8 +546,11 @@ def advance_progress(progress: ScheduleProgress, position: SchedulePosition | No
 def append_log_entry(
     t: Transition, key: Key, progress: ScheduleProgress, line: ScheduleLogEntry
 ) -> ScheduleProgress:
-    """Write a line into the log of a schedule. One that says the same as the last grows it: that one is in the place
-    until another follows."""
+    """Append an entry to a schedule's log, and return the updated progress.
+
+    Consecutive entries with the same outcome and reason are merged. An entry that can still grow stays in the progress
+    row until a different one follows.
+    """
     last = progress.open
     if last is not None:
         same = (last.what, last.reason, last.batch) == (line.what, line.reason, line.batch)
@@ -556,13 +570,13 @@ def _record(t: Transition, key: Key, number: int, line: ScheduleLogEntry) -> Non
 
 
 def close_log(t: Transition, key: Key, progress: ScheduleProgress) -> None:
-    """The schedule goes: its last line is in the log."""
+    """Flush the pending log entry of a schedule that is being deleted."""
     if progress.open is not None:
         _record(t, key, progress.number, progress.open)
 
 
 def _record_end(t: Transition, key: Key, x: Execution, starter: TriggerOrigin) -> None:
-    """The line of a run gets how it has ended."""
+    """Update a run's log entry with its final status."""
     error = x.error
     refused = error.message if error is not None and error.code == MESSAGE_REFUSED and not error.node else ""
     line = ScheduleLogEntry(
@@ -582,7 +596,7 @@ def _record_end(t: Transition, key: Key, x: Execution, starter: TriggerOrigin) -
 
 
 def store_delivery(t: Transition, key: Key, id: str, delivery: WebhookDelivery) -> None:
-    """In the place of the oldest."""
+    """Store a delivery, and evict the oldest ones beyond the retention limit."""
     rows = DELIVERIES.of(t.state)
     rows[(*key, id)] = delivery
     ids = rows.keys_for(key)
@@ -591,10 +605,13 @@ def store_delivery(t: Transition, key: Key, id: str, delivery: WebhookDelivery) 
 
 
 def record_incomplete(t: Transition, key: Key, time: float, row: IncompleteRun) -> None:
-    """A due time has no completed run. Of too many the oldest are forgotten: nothing waits for them any more."""
+    """Record that a scheduled time has no completed run.
+
+    Above the limit, the oldest record is dropped, and dependents no longer wait for it.
+    """
     rows = INCOMPLETE_RUNS.of(t.state)
     known = rows.get((*key, time))
-    if known is not None and known.first:  # somebody has run what was missed, and it has failed
+    if known is not None and known.first:  # A manual run of missed times has failed.
         row = replace(row, first=known.first)
     rows[(*key, time)] = row
     times = rows.keys_for(key)
@@ -603,7 +620,7 @@ def record_incomplete(t: Transition, key: Key, time: float, row: IncompleteRun) 
 
 
 def abandon_failed_run(t: Transition, key: Key, time: float, execution_id: str) -> None:
-    """A run that had failed is not tried any more. What it was to make up for is still missed."""
+    """Forget a failed run that will not be retried. Missed times that it was meant to cover remain missed."""
     rows = INCOMPLETE_RUNS.of(t.state)
     row = rows.get((*key, time))
     if row is None or row.execution_id != execution_id:
@@ -615,8 +632,10 @@ def abandon_failed_run(t: Transition, key: Key, time: float, execution_id: str) 
 
 
 def clear_incomplete(t: Transition, key: Key, since: float, until: float) -> None:
-    """A run that covers the time between these has completed. Of due times that were missed in a row it may have
-    covered some."""
+    """Clear the incomplete times in (since, until], which a completed run has covered.
+
+    A range of consecutive missed times is split if the run covered only a part of it.
+    """
     rows = INCOMPLETE_RUNS.of(t.state)
     for time in rows.keys_for(key):
         row = rows[(*key, time)]
@@ -627,7 +646,7 @@ def clear_incomplete(t: Transition, key: Key, since: float, until: float) -> Non
         if first <= since:
             rows[(*key, since)] = row
         if until < time:
-            rows[(*key, time)] = replace(row, first=until + 1.0)  # due times are whole seconds
+            rows[(*key, time)] = replace(row, first=until + 1.0)  # Scheduled times are whole seconds.
 
 
 def _count_in_backfill(t: Transition, key: Key, x: Execution, starter: TriggerOrigin) -> None:
@@ -640,7 +659,7 @@ def _count_in_backfill(t: Transition, key: Key, x: Execution, starter: TriggerOr
         )
 
 
-# ---- telling ----------------------------------------------------------------------------------------------------
+# ---- failure handlers --------------------------------------------------------------------------------------
 
 
 CLASSIFIED_HANDLER_ERROR: Final = (
@@ -651,7 +670,10 @@ CLASSIFIED_HANDLER_ERROR: Final = (
 def start_failure_handler(
     t: Transition, key: Key, time: float, what: str, reason: str, execution_id: str
 ) -> None:
-    """Start the workflow that is to be told of trouble with a run. It is no run itself: nobody is told of it."""
+    """Start the schedule's failure handler (`tell`) for a run that failed, is late or was missed.
+
+    The handler's execution is not a run of the schedule, so its own failure starts no handler.
+    """
     state, (tenant, name) = t.state, key
     schedule = SCHEDULES.of(state).get(key)
     if schedule is None or not schedule.tell:
@@ -687,7 +709,6 @@ def start_failure_handler(
     enrol_in_release(t, x, chosen.label, draw)
     t.begin(x, definition.program)
     if not x.status and classification_of(state, tenant, workflow_id, definition.plan) is not None:
-        error = StepError(
-            "workflow_invalid", CLASSIFIED_HANDLER_ERROR, None, retryable=False
-        )  # no key can be made here
+        # An encryption key cannot be created inside `apply`.
+        error = StepError("workflow_invalid", CLASSIFIED_HANDLER_ERROR, None, retryable=False)
         t.end(x, definition.program, "failed", error)

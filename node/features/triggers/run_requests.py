@@ -1,4 +1,4 @@
-"""A run on its way to the engine: the request that starts it, with its inputs filled in."""
+"""Builds the request that starts a run of a schedule, and renders the templates in its inputs."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from node.language.v2.expressions.time_zones import with_offset, zone_of
 from node.values.policy_keys import KEY_CHARS_MAX
 
 WORK_MAX: Final = 100_000
-"""`Scope.work_left` of all inputs of a run: some 0.1 s, on the leader."""
+"""The evaluation budget (`ExpressionScope.work_left`) for all inputs of a run: about 0.1 s on the leader."""
 _encode_claim: Final = msgspec.msgpack.Encoder().encode
 
 
 def format_local_time(moment: float, zone: str) -> str:
-    """As a workflow gets it: on the clocks of the schedule, with their offset, so that it names a day."""
+    """Format a time for a workflow. It is in the schedule's zone, with an offset, so it shows the local date."""
     at = datetime.fromtimestamp(int(moment), UTC)
     return at.strftime("%Y-%m-%dT%H:%M:%SZ") if zone == "UTC" else with_offset(at, zone_of(zone)).isoformat()
 
@@ -51,10 +51,14 @@ def run_request(
     by: Caller | None = None,
     id: str = "",
 ) -> StartRequest:
-    """The start of one run. `inputs` are those of the schedule, opened. `most`: of a backfill, which has turns of its
-    own. `id`: of the execution; in another thread than the event loop's it has to be given. Raises RequestInvalid when
-    the inputs cannot be filled in."""
-    since = min(since, time)  # somebody has asked for a run since it was due: nothing is left to cover
+    """Return the request that starts one run.
+
+    `inputs` are the schedule's decrypted inputs. `most` is for a backfill, which has its own concurrency slots. `id` is
+    the execution ID, and is required outside the event loop's thread.
+
+    Raises `RequestInvalid` if the inputs cannot be rendered.
+    """
+    since = min(since, time)  # A later manual run may already have covered the whole period.
     body = definition.body
     concurrency = body.concurrency
     slot = f"{NAME}/{name}"
@@ -96,19 +100,19 @@ def run_request(
 def schedule_variables(
     name: str, definition: ScheduleDefinition, time: float, since: float
 ) -> dict[str, Any]:
-    """What `schedule` is in the inputs of a run; beside an event."""
+    """Return the fields of `schedule` in input templates, except for `event`."""
     zone = definition.zone
     return {"name": name, "time": format_local_time(time, zone), "since": format_local_time(since, zone)}
 
 
 def render_inputs(inputs: bytes, schedule: dict[str, Any]) -> bytes | None:
-    """The inputs with their templates filled in; None: there are none. Raises RequestInvalid."""
+    """Return the inputs with their templates rendered, or None if there are none. Raises `RequestInvalid`."""
     if not inputs:
         return None
     scope = ExpressionScope({"schedule": schedule})
     scope.work_left = WORK_MAX
     try:
-        template = compile_template(codec.decode(inputs))  # of a newer version, perhaps
+        template = compile_template(codec.decode(inputs))  # Can fail if a newer release saved it.
         if template is None:
             return inputs
         return codec.encode(template.fill(scope))
@@ -120,7 +124,7 @@ def render_inputs(inputs: bytes, schedule: dict[str, Any]) -> bytes | None:
 
 
 def evaluate_concurrency_key(text: str, inputs: bytes | None, schedule: dict[str, Any], tenant: str) -> str:
-    """As keys of policies: of the inputs, and of the event or due time. Raises RequestInvalid."""
+    """Evaluate `concurrency.key` like a policy key, with `schedule` also in scope. Raises `RequestInvalid`."""
     given = codec.decode(inputs) if inputs is not None else {}
     scope = ExpressionScope({"inputs": given, "schedule": schedule, "tenant": tenant})
     scope.work_left = WORK_MAX
@@ -135,7 +139,7 @@ def evaluate_concurrency_key(text: str, inputs: bytes | None, schedule: dict[str
 
 
 def check_input_templates(inputs: bytes) -> None:
-    """Raises ExpressionError for templates that could never be filled in."""
+    """Raise `ExpressionError` if a template in the inputs could never be rendered."""
     template = compile_template(codec.decode(inputs))
     for expression in template.expressions if template is not None else ():
         if expression.secrets:

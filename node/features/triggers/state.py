@@ -1,8 +1,7 @@
-"""Schedules in the replicated state: the commands that change them. rows.py has their tables, deciding.py what becomes
-of due times.
+"""The commands that change schedules, backfills and calendars in the replicated state.
 
-What needs a calendar or a time zone is computed by the leader and comes with the command: other replicas may know
-other rules.
+The tables are in rows.py, and the handling of runs is in run_lifecycle.py. The leader computes everything that depends
+on a calendar or time zone and puts it in the command, because other replicas may have different time zone data.
 """
 
 from __future__ import annotations
@@ -81,7 +80,7 @@ _MESSAGE_TRIGGER_COMMANDS = (
 
 
 class PutScheduleCommand(Command, frozen=True, tag=121):
-    """Make a schedule, or another one of it. `before`: the mark that the leader has seen; None: there was none."""
+    """Creates or updates a schedule. `before` is the watermark that the leader saw, or None for a new schedule."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
@@ -91,10 +90,10 @@ class PutScheduleCommand(Command, frozen=True, tag=121):
     moved: SchedulePosition
     since: float
     passed: list[ScheduleLogEntry]
-    """Due times that were to start later, and do not: the schedule goes on behind them."""
+    """The log entries for pending times that this change skips. The schedule continues after them."""
     if_revision: int | None = None
     trigger: MessageTrigger | None = None  # from feature level 11 on
-    forgets: bool = False  # its positions
+    forgets: bool = False  # Whether the trigger's stored positions are reset.
 
     def apply(self, t: Transition) -> Schedule:
         schedules, progress_rows, key = (
@@ -131,7 +130,7 @@ class PutScheduleCommand(Command, frozen=True, tag=121):
         for line in self.passed:
             progress = append_log_entry(t, key, progress, line)
         save_progress(t, key, advance_progress(progress, position))
-        unblock_runs(t, key)  # it may come after fewer others
+        unblock_runs(t, key)  # The schedule may have fewer dependencies now.
         unblock_dependents(t, key)
         return schedule
 
@@ -154,7 +153,7 @@ class PutScheduleCommand(Command, frozen=True, tag=121):
 
 
 class RotateWebhookUrlCommand(Command, frozen=True, tag=133):
-    """Another address for a hook: the one before leads nowhere."""
+    """Replaces the secret token of a webhook, which invalidates its previous URL."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
@@ -173,7 +172,7 @@ class RotateWebhookUrlCommand(Command, frozen=True, tag=133):
 
 
 class DeleteScheduleCommand(Command, frozen=True, tag=122):
-    """Forget a schedule. Its runs under way go on, but for those that have not begun and are of no trigger."""
+    """Deletes a schedule. Started runs continue. Queued runs are cancelled, except those of a message trigger."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
@@ -189,12 +188,12 @@ class DeleteScheduleCommand(Command, frozen=True, tag=122):
             raise Refusal(
                 "conflict", f"its runs are waited for by {names}: take it out of `after` there first"
             )
-        has_messages = key in TRIGGERS.of(t.state)  # acknowledged ones, which only their runs still have
+        has_messages = key in TRIGGERS.of(t.state)  # Acknowledged messages exist only in their runs.
         if not has_messages:
             cancel_waiting(t, key, f"its schedule {self.name!r} was deleted before it began")
         progress = SCHEDULE_PROGRESS.of(t.state)[key]
         close_log(t, key, progress)
-        save_progress(t, key, replace(progress, start=0.0))  # no alarm rings
+        save_progress(t, key, replace(progress, start=0.0))  # Clears the alarm.
         del SCHEDULE_PROGRESS.of(t.state)[key]
         for time in INCOMPLETE_RUNS.of(t.state).keys_for(key):
             del INCOMPLETE_RUNS.of(t.state)[(*key, time)]
@@ -213,13 +212,13 @@ class DeleteScheduleCommand(Command, frozen=True, tag=122):
 
 
 class PauseScheduleCommand(Command, frozen=True, tag=123):
-    """Let no due time start, or let them start again. `before`: the mark up to which the leader has decided."""
+    """Pauses or resumes a schedule. `before` is the watermark up to which the leader has decided."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
     name: str
     before: Watermark
-    paused: PauseInfo | None  # the moment is that of the entry
+    paused: PauseInfo | None  # None resumes. `since` is replaced with the time of the log entry.
 
     def apply(self, t: Transition) -> ScheduleProgress:
         key = self.tenant, self.name
@@ -242,7 +241,7 @@ class PauseScheduleCommand(Command, frozen=True, tag=123):
 
 
 class AdvanceSchedule(InternalCommand, frozen=True, tag=124):
-    """Due times that do not start, or another next one: what a start says of itself is in `commands.Start`."""
+    """Records skipped or missed times, or a new next time. Runs that start use `commands.Start` instead."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
@@ -261,7 +260,7 @@ class AdvanceSchedule(InternalCommand, frozen=True, tag=124):
             progress = append_log_entry(t, key, progress, line)
             if line.what == "missed":
                 missed = line
-                if line.until > progress.since:  # else a run that somebody has asked for has covered it
+                if line.until > progress.since:  # Otherwise a manual run has covered it.
                     first = max(line.time, progress.since + 1.0)
                     record_incomplete(t, key, line.until, IncompleteRun("missed", progress.since, "", first))
         save_progress(t, key, advance_progress(progress, self.moved))
@@ -272,7 +271,7 @@ class AdvanceSchedule(InternalCommand, frozen=True, tag=124):
 
 
 class ReportLateRun(InternalCommand, frozen=True, tag=125):
-    """A due time has not started, and should have ended by now."""
+    """Starts the failure handler for a run that has not started and is past its deadline."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
@@ -290,7 +289,7 @@ class ReportLateRun(InternalCommand, frozen=True, tag=125):
 
 
 class PutBackfillCommand(Command, frozen=True, tag=126):
-    """Go through due times of the past."""
+    """Creates a backfill."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
@@ -321,7 +320,7 @@ class PutBackfillCommand(Command, frozen=True, tag=126):
 
 
 class ChangeBackfillCommand(Command, frozen=True, tag=127):
-    """Pause it, let it go on, or end it. What runs of it goes on; what waits for its turn is cancelled with it."""
+    """Pauses, resumes or cancels a backfill. Started runs continue; cancelling also cancels the queued runs."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
@@ -351,7 +350,7 @@ class ChangeBackfillCommand(Command, frozen=True, tag=127):
 
 
 class AdvanceBackfill(InternalCommand, frozen=True, tag=128):
-    """Due times of it that are left out, or its end."""
+    """Moves a backfill past times that it skips, or finishes it."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
@@ -378,7 +377,7 @@ class AdvanceBackfill(InternalCommand, frozen=True, tag=128):
 
 
 class RecordRejectedDeliveryCommand(InternalCommand, frozen=True, tag=131):
-    """What was sent and refused: into the log, and kept. What has started something comes with its start."""
+    """Logs and stores a rejected delivery. An accepted delivery is stored with the start of its run."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
@@ -397,7 +396,7 @@ class RecordRejectedDeliveryCommand(InternalCommand, frozen=True, tag=131):
 
 
 class PutCalendarCommand(Command, frozen=True, tag=129):
-    """Say which days are closed."""
+    """Creates or updates a calendar."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
@@ -427,7 +426,7 @@ class PutCalendarCommand(Command, frozen=True, tag=129):
 
 
 class DeleteCalendarCommand(Command, frozen=True, tag=130):
-    """Forget it, unless a schedule needs it."""
+    """Deletes a calendar, unless a schedule uses it."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str

@@ -1,4 +1,4 @@
-"""Times as texts, for people and workflows."""
+"""Formats times for messages and workflow inputs."""
 
 from __future__ import annotations
 
@@ -6,5 +6,5 @@ from datetime import UTC, datetime
 
 
 def time_text(moment: float) -> str:
-    """Unix seconds as `2027-01-04T01:00:00Z`. In UTC: what is in the log must not depend on rules of time zones."""
+    """Format a Unix time as `2027-01-04T01:00:00Z`. Replicated text must not depend on time zone data."""
     return datetime.fromtimestamp(int(moment), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

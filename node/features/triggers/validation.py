@@ -1,4 +1,4 @@
-"""A schedule as somebody has sent it, checked as far as the node can that was asked."""
+"""Validates a submitted schedule as far as the receiving node can, before it goes to the leader."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from node.values.references import find_json_references
 
 
 async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tuple[bytes, bytes | None]:
-    """(its JSON without `inputs`, those encoded). Raises ApiError, RequestInvalid."""
+    """Return the validated JSON without `inputs`, and the encoded inputs. Raises `ApiError` or `RequestInvalid`."""
     if isinstance(fields.version, str) or "@" in (fields.tell or ""):
         check_labels_supported(call)
     inputs = None
@@ -57,6 +57,6 @@ async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tupl
 
 
 def check_message_triggers_supported(call: Call) -> None:
-    """Raises Conflict while the leader may be one that knows none."""
+    """Raise `Conflict` if the cluster's feature level still allows a leader without message triggers."""
     if call.node.level() < PACKAGES_LEVEL:
         raise Conflict(f"triggers need feature level {PACKAGES_LEVEL}: upgrade every node first")

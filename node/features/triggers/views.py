@@ -1,4 +1,4 @@
-"""Schedules and calendars as people are shown them. The leader makes these."""
+"""The views of schedules and calendars that the leader builds for the API."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ from node.values.fields import Plain, Value
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-_ETA_RUNS_MAX: Final = 3  # runs of one schedule whose ends are worked out: the oldest
+_ETA_RUNS_MAX: Final = 3  # An ETA is computed only for this many of a schedule's oldest runs.
 
 
 class ScheduledTimeView(Struct, frozen=True, array_like=True):
-    """A due time to come."""
+    """An upcoming scheduled time."""
 
     time: float
     start: float
@@ -50,7 +50,7 @@ class ScheduledTimeView(Struct, frozen=True, array_like=True):
 
 
 class ScheduleView(Struct, frozen=True, array_like=True):
-    """A schedule, and how it stands."""
+    """A schedule with its current status."""
 
     name: str
     definition: Plain
@@ -63,18 +63,16 @@ class ScheduleView(Struct, frozen=True, array_like=True):
     last: ScheduleLogEntry | None
     skipped: ScheduleLogEntry | None  # the last decision, if it was not a start
     failures: int
-    running: list[str]  # runs that have begun, oldest first
-    waiting: int  # runs that have not
-    at_risk: str  # why a run may end too late; "" none
-    hook: Value | None = (
-        None  # of its address, for those who may write it: it is all that one needs to start a run
-    )
+    running: list[str]  # The IDs of started runs, oldest first.
+    waiting: int  # The number of runs that have not started.
+    at_risk: str  # The reason why a run may end too late, or "".
+    hook: Value | None = None  # The URL token. It is enough to start a run, so only editors get it.
     trigger: TriggerView | None = None
     backlog: int = 0  # The number of waiting runs that a pause has delayed.
 
 
 class CalendarView(Struct, frozen=True, array_like=True):
-    """A calendar, and who goes by it."""
+    """A calendar with the schedules that use it."""
 
     name: str
     definition: Plain
@@ -85,7 +83,7 @@ class CalendarView(Struct, frozen=True, array_like=True):
 
 
 def get_authorized_schedule(leader: Coordinator, key: Key) -> Schedule:
-    """For whoever asks, who may do with it what he may do with its workflow. Raises NotFound, Forbidden."""
+    """Return a schedule after checking the caller's access to its workflow. Raises `NotFound` or `Forbidden`."""
     schedule = SCHEDULES.of(leader.state).get(key)
     if schedule is None:
         raise NotFound(f"there is no schedule {key[1]!r}")
@@ -99,7 +97,7 @@ def get_authorized_schedule(leader: Coordinator, key: Key) -> Schedule:
 def scheduled_time_views(
     timetable: Timetable, watermark: Watermark, until: float | None = None
 ) -> Iterator[ScheduledTimeView]:
-    """Due times behind a mark."""
+    """Yield the scheduled times after the watermark, up to `until`."""
     due = timetable.after(watermark)
     while due is not None and (until is None or due.time <= until):
         yield ScheduledTimeView(due.time, due.start, due.closed, due.moved, due.note)
@@ -107,12 +105,12 @@ def scheduled_time_views(
 
 
 def schedule_view(leader: Coordinator, key: Key, count: int, *, is_detailed: bool = True) -> ScheduleView:
-    """One schedule, with so many due times to come. Raises NotFound."""
+    """Return the view of a schedule with `count` upcoming times. Raises `NotFound`."""
     schedule, progress = get_authorized_schedule(leader, key), SCHEDULE_PROGRESS.of(leader.state)[key]
     try:
         timetable = load_timetable(leader.state, key, schedule)
         upcoming = list(islice(scheduled_time_views(timetable, progress.mark), count))
-    except ValueError:  # only a newer version can read it, or newer rules of zones
+    except ValueError:  # The definition needs a newer release or newer time zone data.
         upcoming = []
     runs = list(leader.state.runs_of(NAME, *key).values())
     return ScheduleView(
@@ -141,7 +139,7 @@ def schedule_view(leader: Coordinator, key: Key, count: int, *, is_detailed: boo
 
 
 def _deadline_warning(progress: ScheduleProgress, runs: list[Execution], now: float) -> str:
-    """A run whose usual time no longer fits before its deadline."""
+    """Return a warning if a run is past its deadline or would miss it with the median duration, or else ""."""
     usual_s = median(progress.took_s) if progress.took_s else 0.0
     for x in runs:
         deadline = x.starter.late if x.starter is not None else 0.0
@@ -154,7 +152,7 @@ def _deadline_warning(progress: ScheduleProgress, runs: list[Execution], now: fl
 
 
 def _eta_warning(leader: Coordinator, runs: list[Execution], upcoming: list[ScheduledTimeView]) -> str:
-    """A run that, by where it stands, may end after its deadline, or will keep the next one from starting."""
+    """Return a warning if a run's ETA may miss its deadline or would block the next run, or else ""."""
     clock_offset_s = leader.consensus_wall_time() - leader.cluster_clock.now()
     running = [x for x in runs if x.gate == Gate.OPEN]
     due = next((each for each in upcoming if not each.closed), None)
@@ -176,7 +174,7 @@ def _eta_warning(leader: Coordinator, runs: list[Execution], upcoming: list[Sche
 
 
 def schedules_by_calendar(leader: Coordinator, tenant: str) -> dict[str, list[str]]:
-    """Which schedules go by each calendar."""
+    """Return the names of the schedules that use each calendar."""
     schedules = SCHEDULES.of(leader.state)
     found: dict[str, list[str]] = {}
     for name in sorted(schedules.names(tenant)):
@@ -186,11 +184,11 @@ def schedules_by_calendar(leader: Coordinator, tenant: str) -> dict[str, list[st
 
 
 def visible_schedules(leader: Coordinator, tenant: str, names: list[str]) -> list[str]:
-    """Those of these schedules that are there for whoever asks."""
+    """Return the schedules among `names` that the caller may see."""
     schedules, sees = SCHEDULES.of(leader.state), leader.authorizer.visibility_filter()
     return [name for name in names if sees is None or sees(schedules[tenant, name].workflow)]
 
 
 def calendar_view(name: str, row: CalendarRow, users: list[str]) -> CalendarView:
-    """One calendar."""
+    """Return the view of a calendar, with at most 100 of its schedules."""
     return CalendarView(name, row.definition, row.revision, row.changed_at, row.changed_by, users[:100])

@@ -1,9 +1,10 @@
-"""What is odd about a workflow that loads and has a plan: warnings, for people who look before they run.
+"""Finds validation warnings in a workflow that loads and compiles.
 
-At level 1 the original passes over all of this, so none of it may refuse a payload. At level 2 the loader and the
-planner refuse what cannot work; what is left here can work, and hardly does what was meant.
+In language version 1, the original Go engine ignores all of these issues, so none of them may reject a payload. In
+version 2, the loader and planner reject anything that cannot work. The warnings cover constructs that work but are
+probably mistakes.
 
-Nothing here runs anything. Every finding has its place, as problems have.
+No step is run. Each warning has a path in the payload, like an error.
 """
 
 from __future__ import annotations
@@ -49,7 +50,10 @@ _PORTS_LEVEL1: Final[Mapping[str, frozenset[str]]] = {
     **dict.fromkeys(set(LEVEL1), frozenset()),
     "condition": frozenset({"true", "false"}),
 }
-"""Ports that a type of level 1 can take, by the shape of its results; types that pass a value on may take any."""
+"""The ports that each version 1 step type can take, given the shape of its result.
+
+A type that passes a value through can take any port.
+"""
 _ANY_PORT: Final = frozenset(
     {"visualization", "renderer", "http", "expression", "parse", "extract", "switch"}
 )
@@ -67,7 +71,7 @@ _NEEDS_INPUT_LEVEL1: Final = frozenset(
 
 
 def lint_workflow(plan: Plan) -> list[ValidationIssue]:
-    """Warnings about a workflow, in the order of the payload, at most `findings_max`."""
+    """Return at most `findings_max` warnings about a workflow. Each check reports in payload order."""
     definition = plan.definition
     found = [
         *_dead_ports(definition),
@@ -108,7 +112,7 @@ def lint_workflow(plan: Plan) -> list[ValidationIssue]:
 
 
 def _check_zero_timeouts(definition: Definition) -> Iterable[ValidationIssue]:
-    """0 is no word for "for ever" in a policy."""
+    """Warn about policy timeouts of 0, which do not mean "unlimited"."""
     for step in definition.steps:
         for name in ("timeout_s", "schedule_to_start_s", "heartbeat_s"):
             if step.policy is not None and getattr(step.policy, name) == 0:
@@ -130,11 +134,11 @@ def _check_resources(plan: Plan) -> Iterable[ValidationIssue]:
             yield ValidationIssue(f"{path}.memory_max", text)
 
 
-# --- what never runs ------------------------------------------------------------------------------------------
+# --- Steps that never run -----------------------------------------------------------------------------------
 
 
 def _can_take_port(step: Step, handle: str | None) -> bool:
-    """Whether an edge with this handle can ever be live behind this step."""
+    """Return whether an outgoing edge of the step with this handle can ever be live."""
     if handle is None:
         return True
     data = step.data or {}
@@ -152,7 +156,7 @@ def _is_dead_edge(definition: Definition, edge: FlowEdge, steps: Mapping[str, St
     step = steps.get(edge.source)
     if step is None or _can_take_port(step, edge.handle):
         return False
-    # At level 2 the planner has refused unknown ports; only those are dead whose cause is missing.
+    # In version 2, the planner has rejected unknown ports. Only a `timeout` port without a timeout can be dead.
     return definition.level == 1 or edge.handle == "timeout"
 
 
@@ -189,11 +193,11 @@ def _unreachable(definition: Definition) -> Iterable[ValidationIssue]:
             )
 
 
-# --- what has no input ----------------------------------------------------------------------------------------
+# --- Steps without input ------------------------------------------------------------------------------------
 
 
 def needs_input(step: Step, level: int) -> bool:
-    """Whether a step fails when no edge leads to it."""
+    """Return whether the step fails if it has no incoming edge."""
     data: Mapping[str, Any] = step.data or {}
     if step.type == "cache":
         return data.get("cache_op") == "set"
@@ -209,7 +213,7 @@ def _check_missing_inputs(plan: Plan) -> Iterable[ValidationIssue]:
         edges, path = len(step.sources), f"nodes[{step.step.index}]"
         if step.type == "operation" and edges > 2:
             taken = " and ".join(repr(source) for source, _ in step.sources[:2])
-            if all(handle is None for _, handle in step.sources):  # of ports, some may be dead
+            if all(handle is None for _, handle in step.sources):  # Conditional edges may be dead.
                 text = f"{step.id!r} takes two inputs, {taken}; what comes by further edges is passed over"
                 yield ValidationIssue(path, text)
         elif step.type == "operation" and edges < 2:
@@ -223,11 +227,11 @@ def _check_missing_inputs(plan: Plan) -> Iterable[ValidationIssue]:
             )
 
 
-# --- steps in Python ------------------------------------------------------------------------------------------
+# --- Python steps -------------------------------------------------------------------------------------------
 
 
 def _check_parameters(plan: Plan) -> Iterable[ValidationIssue]:
-    """Parameters of the user's functions that get nothing, and fields that no parameter gets."""
+    """Warn about custom function parameters without a value, and fields that match no parameter."""
     definition, hints = plan.definition, 0
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         own = definition.parameters_of(step.step)
@@ -236,7 +240,7 @@ def _check_parameters(plan: Plan) -> Iterable[ValidationIssue]:
         name, parameters = own
         data, path = definition.fields_of(step.step)
         if not isinstance(data, Mapping):
-            continue  # a template gives all of them
+            continue  # A template supplies all arguments.
         first = parameters.input_field
         if first and step.sources and first in data:
             text = f"passed over: {first!r} of {name} is what comes by the edge that leads to {step.id!r}"
@@ -261,11 +265,11 @@ def _check_parameters(plan: Plan) -> Iterable[ValidationIssue]:
                 yield ValidationIssue(f"{path}.{field}", f"passed over: {name} has no parameter {field!r}")
 
 
-# --- level 1 --------------------------------------------------------------------------------------------------
+# --- Language version 1 -------------------------------------------------------------------------------------
 
 
 def _late_references(plan: Plan) -> Iterable[ValidationIssue]:
-    """References order nothing at level 1: what has not run by then is not there."""
+    """Warn about references to steps that run later. In version 1, references do not affect the order."""
     positions = {step.id: step.index for step in plan.steps}
     finder = ReferenceFinder(positions)
     for step in sorted(plan.steps, key=lambda step: step.step.index):
@@ -276,7 +280,7 @@ def _late_references(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def _check_misplaced_resources(definition: Definition) -> Iterable[ValidationIssue]:
-    """Whoever writes `resources` there relies on a reservation."""
+    """Warn about `resources` outside `policy`, where it does not make the reservation that the author expects."""
     if b'"resources"' not in definition.canonical:
         return
     for index, node in enumerate(json.loads(definition.canonical, parse_int=float).get("nodes") or ()):
@@ -313,7 +317,7 @@ def _ignored_placement(definition: Definition) -> Iterable[ValidationIssue]:
 
 
 def _ignored_fields(definition: Definition) -> Iterable[ValidationIssue]:
-    """Fields that nothing reads and whose name is nearly that of one that something reads."""
+    """Warn about unknown fields that look like misspellings of known ones."""
     hints = 0
     for step in definition.steps:
         step_type = LEVEL1.get(step.type)
@@ -331,11 +335,11 @@ def _ignored_fields(definition: Definition) -> Iterable[ValidationIssue]:
                 yield ValidationIssue(f"nodes[{step.index}].data.{name}", text)
 
 
-# --- level 2 --------------------------------------------------------------------------------------------------
+# --- Language version 2 -------------------------------------------------------------------------------------
 
 
 def _cache_races(plan: Plan) -> Iterable[ValidationIssue]:
-    """Two steps on one key of the cache, one of which changes it, with no path between them."""
+    """Warn about two unordered steps that use the same cache key, if at least one of them writes it."""
     touching: dict[str, list[tuple[int, bool]]] = {}
     for step in plan.steps:
         data: Mapping[str, Any] = step.step.data or {}
@@ -358,7 +362,7 @@ def _cache_races(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def _ancestors(plan: Plan) -> Sequence[int]:
-    """Bit set of the steps before each step, by edges; plan.steps is in an order of execution."""
+    """Return a bit set of each step's ancestors along edges. This relies on `plan.steps` being in execution order."""
     positions = {step.id: step.index for step in plan.steps}
     before = [0] * len(plan.steps)
     incoming: dict[str, list[str]] = {}

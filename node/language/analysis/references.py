@@ -1,4 +1,4 @@
-"""Which steps the data of a step of level 1 may refer to."""
+"""Finds the steps that a step's data may reference in language version 1."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from node.language.steps.base import Step
 
 _REFERENCE = re.compile(r"node\.([A-Za-z0-9_-]*)", re.ASCII)
 _PLAIN_ID = re.compile(r"[A-Za-z0-9_-]*", re.ASCII)
-_ambiguous_references_max: Final = 20  # in one text; with more, every step counts as referred to
+_ambiguous_references_max: Final = 20  # Per string. Beyond this, every step counts as referenced.
 
 
 class ReferenceFinder:
     """Finds the steps whose results an expression in a step's data may read as `node.<id>`.
 
-    An id in an expression ends at the first dot, but may hold any other character: where ids are odd, every id
-    that a text could mean counts.
+    An ID in an expression ends at the first dot, but may contain any other character. If the workflow has IDs with
+    unusual characters, every ID that the text could mean counts.
     """
 
     def __init__(self, ids: Iterable[str]) -> None:
@@ -26,7 +26,7 @@ class ReferenceFinder:
         self._unusual_id_lengths = sorted({len(step_id) for step_id in unusual_ids})
 
     def find(self, step: Step) -> set[str]:
-        """Ids that `step` refers to, its own perhaps among them."""
+        """Return the IDs that `step` references, which may include its own."""
         found: set[str] = set()
         for text in iter_strings(step.raw):
             if "node." in text:
@@ -48,7 +48,7 @@ class ReferenceFinder:
 
 
 def iter_strings(data: Any) -> Iterable[str]:
-    """All texts among its values, however deep."""
+    """Yield all string values in nested data."""
     if type(data) is str:
         yield data
     elif isinstance(data, dict):

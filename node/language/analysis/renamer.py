@@ -1,7 +1,7 @@
-"""Other names for steps and inputs, wherever a workflow has them: at its nodes and edges, and in expressions as their
-own parsers read them. Texts, keys and longer names that only look so stay as they are.
+"""Renames steps and inputs throughout a workflow: in its steps, edges and expressions.
 
-The workflow may be unfinished: nothing here asks whether it is valid.
+Expressions are read with their own parsers, so strings, keys and longer names that only look like a match are left
+unchanged. The workflow is not validated, and may be an unfinished draft.
 """
 
 from __future__ import annotations
@@ -27,18 +27,18 @@ _LEVEL1_EXPRESSIONS: Final = ("expression", "condition")
 
 
 class RenameResult(NamedTuple):
-    """`left`: expressions that may still name a step by its old id, and why."""
+    """A renamed workflow. `unresolved` lists the expressions that may still use an old name, with reasons."""
 
     workflow: dict[str, Any]
     unresolved: list[ValidationIssue]
 
 
 class _CannotName(Exception):
-    """Expressions of level 1 have no form for the new id."""
+    """The new name cannot be written in a version 1 expression."""
 
 
 def with_steps_renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -> RenameResult:
-    """The workflow with new ids, all changed at once, also where results are pinned: `names` maps old ones to them."""
+    """Rename steps simultaneously, including in pinned results. `names` maps old IDs to new ones."""
     renamer = _StepRenamer(names, 2 if workflow.get("language") == 2 else 1)
     changed = dict(workflow)
     if isinstance(workflow.get("nodes"), list):
@@ -55,7 +55,7 @@ def with_steps_renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) ->
 
 
 def with_inputs_renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -> RenameResult:
-    """The workflow with new names of inputs, all changed at once, also where they are declared and pinned."""
+    """Rename inputs simultaneously, including in their declarations and pinned samples."""
     nodes = workflow.get("nodes")
     renamer = _InputRenamer(names, 2 if workflow.get("language") == 2 else 1, names_set_by(nodes))
     changed = renamer.with_keys("policy", renamer.rename_declared_inputs(workflow))
@@ -82,7 +82,7 @@ class _StepRenamer:
         self.unresolved: list[ValidationIssue] = []
 
     def rename_fields(self, item: Any, *fields: str) -> Any:
-        """An object with the new ids in these fields."""
+        """Return a copy of an object with the step IDs in these fields renamed."""
         if not isinstance(item, dict):
             return item
         return {
@@ -94,7 +94,7 @@ class _StepRenamer:
         return self.with_data(path, self.rename_fields(node, "id"))
 
     def facts(self, given: Any) -> Any:
-        """The `facts` of a workflow, unless that is an editor's key."""
+        """Rename references in a workflow's `facts`, unless that key holds editor data."""
         if self.level == 1 or not looks_like_facts(given):
             return given
         return {
@@ -112,7 +112,7 @@ class _StepRenamer:
         }
 
     def _field2(self, path: str, kind: Any, name: str, value: Any) -> Any:
-        """As workflow/level2/load.py tells expressions from texts with templates."""
+        """Rewrite a version 2 field. Expressions and templates are distinguished as in node/language/v2/loader.py."""
         shape = SHAPES.get(kind) if type(kind) is str else None
         kinds = {field.name: field.kind for field in shape.fields} if shape is not None else {}
         if kinds.get(name) == "expression" and type(value) is str:
@@ -122,7 +122,7 @@ class _StepRenamer:
         return value if name == "label" else self._templates(path, value)
 
     def _field1(self, path: str, kind: Any, name: str, value: Any) -> Any:
-        """Keys match in any letter case, and there are no templates."""
+        """Rewrite a version 1 field. Keys are case-insensitive, and there are no templates."""
         if name.lower() in _LEVEL1_EXPRESSIONS and type(value) is str:
             return self._text(path, value, self._expression1)
         if name.lower() == "cases" and isinstance(value, list):
@@ -162,7 +162,7 @@ class _StepRenamer:
             self.unresolved.append(ValidationIssue(path, f"still has the old id in it: {error}"))
         return text
 
-    # --- level 2: the places that the parser notes
+    # --- Version 2: replace at the positions that the parser records
 
     def _template(self, text: str) -> str:
         parts, end = [], 0
@@ -179,7 +179,7 @@ class _StepRenamer:
                 end = stop
         return "".join([*parts, text[end:]])
 
-    # --- level 1: which has no grammar, so the new text is asked whether it names the new steps
+    # --- Version 1 has no grammar: replace by regex, then verify the references
 
     def _expression1(self, text: str) -> str:
         before = _referenced_steps_v1(text).intersection(self.names)
@@ -196,7 +196,7 @@ class _StepRenamer:
 
 
 class _InputRenamer(_StepRenamer):
-    """Inputs are in `context` and `variables`, too, where steps may put other values under the same names."""
+    """Renames inputs. They also appear in `context` and `variables`, where steps may overwrite them."""
 
     roots = ("inputs", "context", "variables")
 
@@ -206,7 +206,7 @@ class _InputRenamer(_StepRenamer):
         self._warnings: list[str] = []
 
     def rename_declared_inputs(self, holder: Any) -> Any:
-        """An object with the new names in its `inputs`."""
+        """Return a copy of an object with the keys of its `inputs` renamed."""
         if not isinstance(holder, Mapping) or not isinstance(holder.get("inputs"), dict):
             return dict(holder) if isinstance(holder, Mapping) else holder
         return {
@@ -215,13 +215,13 @@ class _InputRenamer(_StepRenamer):
         }
 
     def subject(self, path: str, given: Any) -> Any:
-        """The `subject` of a workflow: an expression, or an array of them."""
+        """Rewrite a workflow's `subject`, which is an expression or an array of expressions."""
         if isinstance(given, list):
             return [self.subject(f"{path}[{at}]", each) for at, each in enumerate(given)]
         return self._text(path, given, self._expression2) if self.level > 1 and type(given) is str else given
 
     def with_keys(self, path: str, holder: Any) -> Any:
-        """A step or a workflow, whose `policy` has expressions as the keys of its limits."""
+        """Rewrite the key expressions in the `policy` of a step or workflow."""
         if self.level == 1 or not isinstance(holder, dict) or not isinstance(holder.get("policy"), dict):
             return holder
         policy = dict(holder["policy"])
@@ -271,7 +271,7 @@ class _InputRenamer(_StepRenamer):
 
 
 def names_set_by(nodes: Any) -> set[str]:
-    """The names under which steps put values into `variables` and `context`."""
+    """Return the names that steps set in `variables` and `context`."""
     names: list[Any] = []
     for node in nodes if isinstance(nodes, list) else ():
         data = node.get("data") if isinstance(node, dict) else None
@@ -284,7 +284,7 @@ def names_set_by(nodes: Any) -> set[str]:
 
 
 def _format_accessor(step_id: str, before: str) -> str:
-    """A step's id behind `node`, in the form that it had there if it can be."""
+    """Format a step ID as an accessor after `node`, in the same style as `before` if possible."""
     if before[0] == "." and _NAME.fullmatch(step_id):
         return f".{step_id}"
     quoted = json.dumps(step_id, ensure_ascii=False)
@@ -294,7 +294,7 @@ def _format_accessor(step_id: str, before: str) -> str:
 
 
 def _referenced_steps_v1(text: str) -> set[str]:
-    """Ids of steps that an expression of level 1 may look at, as a value or as a condition."""
+    """Return the step IDs that a version 1 expression may read, as a value or as a condition."""
     found: set[str] = set()
     token = referenced_step_ids.set(found)
     try:

@@ -1,4 +1,7 @@
-"""Which steps read and change the state that steps share at level 2: variables, context, counter and accumulator."""
+"""Describes which steps read and write shared state in language version 2.
+
+The shared state consists of the variables, context, counter and accumulator.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +10,16 @@ from typing import NamedTuple
 
 
 class StateUse(NamedTuple):
-    """Of one step; one of a body counts as its outermost loop. Names are as people read them: `variable 'rate'`,
-    `the counter`, and `any variable` for an expression that may read each."""
+    """The shared state that one step reads and writes. A step in a loop body counts as its outermost loop.
+
+    The names are user-facing: `variable 'rate'`, `the counter`, or `any variable` for an expression that may read all
+    of them.
+    """
 
     step: int
     reads: frozenset[str]
     changes: frozenset[str]
-    guaranteed_predecessors: int  # bit set of the steps that succeed for certain where this one runs
+    guaranteed_predecessors: int  # Bit set of the steps that must have succeeded if this one runs.
 
 
 class StateDependency(NamedTuple):
@@ -23,7 +29,7 @@ class StateDependency(NamedTuple):
 
 
 def first_state_dependency(before: Sequence[StateUse], after: Sequence[StateUse]) -> StateDependency | None:
-    """The earliest change by a step `before` that one `after` reads. Both are in the order of the steps."""
+    """Return the earliest write by a step in `before` that a step in `after` reads. Both are in step order."""
     writers: dict[str, int] = {}
     for use in before:
         for name in sorted(use.changes):
@@ -43,7 +49,10 @@ def first_state_dependency(before: Sequence[StateUse], after: Sequence[StateUse]
 
 
 def readers_of_inputs(before: Sequence[StateUse], after: Sequence[StateUse]) -> list[int]:
-    """Steps `after` that may read an input as `context.x`: the state has the inputs that it was begun with."""
+    """Return the steps in `after` that may read an input as `context.x`.
+
+    They matter because the shared state retains the inputs that it was created with.
+    """
     changed = {name for use in before for name in use.changes}
     return [
         use.step

@@ -1,4 +1,4 @@
-"""When a step of one definition does the same as a step of another: for migrations and forks."""
+"""Decides whether steps of two definitions are equivalent, for migrations and forks."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from node.language.v2.step_types import SHAPES
 
 
 def step_fingerprint(plan: Plan, step: StepPlan) -> tuple[object, ...]:
-    """What it makes of what it gets; not what feeds it, how it is dispatched, nor what its box is called."""
+    """Return a value that is equal for steps that process their inputs in the same way.
+
+    It ignores the step's incoming edges, its dispatch policy and its label.
+    """
     classification = plan.definition.classification
     return (
         step.type,
@@ -21,7 +24,7 @@ def step_fingerprint(plan: Plan, step: StepPlan) -> tuple[object, ...]:
 
 
 def canonical_step_data(plan: Plan, step: StepPlan) -> str:
-    """Its data as it is written, in a canonical form."""
+    """Return the step's source data as canonical JSON."""
     raw = step.step.raw if step.step.raw is not None else step.step.data
     is_built_in = plan.level == 1 or step.type in SHAPES
     fields = {

@@ -1,4 +1,5 @@
-"""What people are told about the language: the editor, the JSON Schema and docs/language.md all read it here.
+"""User-facing descriptions of the language, for the editor, the JSON Schema and docs/language.md.
 
-Nothing here decides what a workflow may hold or what it does.
+Start with `entry.py` for the data model and `steps.py` for the list of step types. Nothing here affects what a workflow
+may contain or what it does.
 """

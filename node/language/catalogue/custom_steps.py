@@ -1,4 +1,4 @@
-"""What is told of a step type in Python, of a module or of a package: its docstring, and a form of its parameters."""
+"""Describes Python step types from modules and packages, using their docstrings and parameters."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ _REPEATABLE: Final = " It is repeated by itself when its answer is lost, and the
 
 
 def describe_module_step(declared: UserStepType) -> dict[str, Any]:
-    """Its entry in `GET /v1/step-types`. Never raises. Its fields are offered, and others are not refused."""
+    """Return the `GET /v1/step-types` entry of a module's step type. Never raises.
+
+    The schema suggests the function's fields, but does not reject others.
+    """
     described = StepTypeDescription(**describe_step(declared))
     schema = {key: value for key, value in described.schema.items() if key != "additionalProperties"}
     return _entry(declared.name, described) | {
@@ -30,7 +33,7 @@ def describe_module_step(declared: UserStepType) -> dict[str, Any]:
 
 
 def describe_package_step(package: PackageDescription, name: str) -> dict[str, Any]:
-    """The same of a package's step."""
+    """Return the `GET /v1/step-types` entry of a package's step type."""
     described, group = package.steps[name], package.name.removeprefix("thaiyyal-")
     return _entry(name, described) | {
         "group": group,

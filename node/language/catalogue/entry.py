@@ -1,4 +1,4 @@
-"""What the catalogue says of one type of step."""
+"""The data model for documenting a step type."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ NO_SIDE_EFFECTS: Final = "Nothing: it only computes."
 
 
 class FieldDoc(NamedTuple):
-    """Of a field. `default`: what counts without it. `choices`: all values that work, of a field that loads with any
-    text. `rare`: a form folds it away. `parts`: name, kind and note of each field of an object.
+    """The documentation of one field.
+
+    `default` applies if the field is omitted. `choices` lists the working values of a field that loads with any string.
+    `rare` makes forms collapse the field. `parts` has the name, kind and documentation of each field of an object.
     """
 
     text: str
@@ -22,7 +24,7 @@ class FieldDoc(NamedTuple):
     parts: tuple[tuple[str, str, FieldDoc], ...] = ()
 
     def keywords(self, takes: str) -> dict[str, Any]:
-        """For the field's JSON Schema; workflow/schema.py explains them."""
+        """Return the field's JSON Schema keywords, which node/language/schema.py explains."""
         more = {
             "default": self.default,
             "examples": None if self.example is None else [self.example],
@@ -34,8 +36,9 @@ class FieldDoc(NamedTuple):
 
 
 class StepExample(NamedTuple):
-    """A step with `data`, to which edges bring the values of `given`, has the result `gives`, or one with more fields
-    among which those of `has` are. `when` says what else has to happen for that.
+    """An example of a step with `data` that receives the inputs `given`.
+
+    Its result equals `gives`, or includes the fields in `has`. `when` describes any other conditions for that result.
     """
 
     data: Mapping[str, Any]
@@ -47,9 +50,13 @@ class StepExample(NamedTuple):
 
 @dataclass(frozen=True)
 class StepTypeDoc:
-    """`words`: what people look for it by, between commas, the likeliest first. `fields`: in the order of a form.
-    `begins`: the data of a new step, where that of the example fits few inputs.
-    `level1`: what is different there.
+    """The documentation of one step type.
+
+    - `does` describes it, and `outside` describes its side effects.
+    - `words` has comma-separated search keywords, most likely first.
+    - `fields` is in form order.
+    - `begins` is the initial data of a new step, if the example's data suits too few inputs.
+    - `level1` has the differences in language version 1.
     """
 
     does: str
@@ -61,7 +68,7 @@ class StepTypeDoc:
     level1: Version1Overrides | None = None
 
     def for_version(self, level: int) -> StepTypeDoc:
-        """As it is at this level of the language."""
+        """Return the documentation as it applies to a language version."""
         other = self.level1
         if level != 1 or other is None:
             return self
@@ -78,7 +85,7 @@ class StepTypeDoc:
 
 @dataclass(frozen=True)
 class Version1Overrides:
-    """The parts of an entry that level 1 has its own of."""
+    """The parts of a step type's documentation that differ in language version 1."""
 
     does: str = ""
     example: StepExample | None = None

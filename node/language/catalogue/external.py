@@ -1,4 +1,4 @@
-"""Steps that have to do with what is outside of their execution: services, people, time, other executions."""
+"""Descriptions of the steps that interact with services, people, time or other executions."""
 
 from __future__ import annotations
 

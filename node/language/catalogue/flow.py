@@ -1,4 +1,4 @@
-"""Steps that say what runs: branches, loops, and what follows a failure."""
+"""Descriptions of the control flow steps: branches, loops and failure handling."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The functions of level 2 as an editor offers them."""
+"""Descriptions of the version 2 expression functions, for editor completion."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from node.language.v2.expressions.functions import FUNCTIONS
 
 
 class FunctionDoc(NamedTuple):
-    """`arguments` as they stand between the parentheses: `?` follows one that may be left out, `…` stands for more."""
+    """The documentation of a function. In `arguments`, `?` follows an optional one and `…` means more."""
 
     name: str
     arguments: str
@@ -72,11 +72,11 @@ _DESCRIPTION_OVERRIDES: Final = {
     "chunk": "arrays of so many elements",
     "range": "numbers up to and without `to`; with one argument from 0 up to that",
 }
-"""Where the names of the arguments allow for a better text than the function's own."""
+"""Descriptions that improve on those in `FUNCTIONS` by using the argument names."""
 
 
 def describe_functions() -> list[FunctionDoc]:
-    """All of them, those of a kind together."""
+    """Return the documentation of all functions, grouped by category."""
     return [
         *(
             FunctionDoc(name, _ARGUMENTS[name], _DESCRIPTION_OVERRIDES.get(name, row.description))

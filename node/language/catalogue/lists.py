@@ -1,4 +1,4 @@
-"""Steps that work on arrays."""
+"""Descriptions of the steps that work on arrays."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The fields of policies, by their dotted paths."""
+"""Descriptions of the policy fields, keyed by dotted path."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every type of step of both levels, and what `GET /v1/step-types` tells of each."""
+"""Lists the built-in step types of both language versions, and builds their `GET /v1/step-types` entries."""
 
 from __future__ import annotations
 
@@ -23,24 +23,26 @@ GROUPS: Final[Mapping[str, Mapping[str, StepTypeDoc]]] = {
     "Constants": CONSTANTS,
     "Memory": STATE,
 }
-"""In the order in which they are offered."""
+"""The groups of step types, in display order."""
 ENTRIES: Final[Mapping[str, StepTypeDoc]] = {
     name: entry for group in GROUPS.values() for name, entry in group.items()
 }
 
 
 def field_doc_of(name: str, field: str, level: int) -> FieldDoc:
-    """What is said of a field of a built-in type."""
+    """Return the documentation of a field of a built-in step type."""
     return ENTRIES[name].for_version(level).fields[field]
 
 
 def ports_of(name: str, level: int) -> tuple[str, ...] | None:
-    """Beside the unnamed one and, at level 2, `error`. None: its data names them."""
+    """Return a step type's named ports other than `error`, or None if its data defines them."""
     return SHAPES[name].ports if level == 2 or name in ("condition", "switch") else ()
 
 
 def describe_builtin_types() -> list[dict[str, Any]]:
-    """The built-in types. `rank` is the order to offer them in; `level1` has what is different at that level."""
+    """Return the API entries of the built-in types. `rank` is the display order, and `level1` has version 1
+    differences.
+    """
     found: list[dict[str, Any]] = []
     for group, entries in GROUPS.items():
         for name, entry in entries.items():

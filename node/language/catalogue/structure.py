@@ -1,4 +1,4 @@
-"""The keys of a payload around the data of its steps."""
+"""Descriptions of the keys of a workflow, a step, an edge and an input declaration."""
 
 from __future__ import annotations
 

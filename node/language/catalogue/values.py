@@ -1,4 +1,4 @@
-"""Steps that make, read, change and keep single values."""
+"""Descriptions of the steps that create, parse, transform and store values."""
 
 from __future__ import annotations
 

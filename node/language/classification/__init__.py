@@ -1,5 +1,5 @@
-"""Classes of data: what a workflow marks, and the way that each class takes through its steps.
+"""Data classification: which data a workflow classifies, and how data classes propagate through its steps.
 
-written.py reads `class` and `subject`, reads.py says what each step can see, way.py puts the two together. Nothing here
-seals: runners do, by what reads.py says (ADR 0043).
+Start with `declarations.py`, which parses `class` and `subject`. `reads.py` determines what each step can read, and
+`propagation.py` combines the two. Nothing is encrypted here. Runners do that, based on `reads.py` (ADR 0043).
 """

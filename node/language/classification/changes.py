@@ -1,4 +1,7 @@
-"""What a new version changes of `class` and `subject`, for who has to agree to it. The payloads may be anything."""
+"""Describes how a new workflow version changes `class` and `subject`, for the people who approve it.
+
+The payloads do not have to be valid.
+"""
 
 from __future__ import annotations
 
@@ -8,15 +11,18 @@ from typing import Any, NamedTuple
 
 
 class ClassificationTag(NamedTuple):
-    """A `class` or `subject` as it stands in a payload."""
+    """One `class` or `subject` declaration in a payload."""
 
     path: str
     values: tuple[str, ...]  # sorted
-    step: Any = None  # that it stands at
+    step: Any = None  # The step that declares it.
 
 
 def describe_classification_changes(before: Any, after: Any) -> list[str]:
-    """A line for each. Steps that let go come first: also those that did so before, and compute something else."""
+    """Return one line for each change.
+
+    Steps that declassify their result come first, including those that already did and now compute something else.
+    """
     old, new = (tags_by_location(each) if _at(each, "language") == 2 else {} for each in (before, after))
     old_edges, new_edges = _edges_into(before), _edges_into(after)
     declassified, others = [], []
@@ -33,7 +39,7 @@ def describe_classification_changes(before: Any, after: Any) -> list[str]:
 
 
 def tags_by_location(workflow: Any) -> dict[str, ClassificationTag]:
-    """By words for the place that stay when steps are moved: `class of step count`."""
+    """Return the tags keyed by a description that survives reordering of steps, such as `class of step count`."""
     return {
         what: ClassificationTag(path, _values(given), step)
         for what, path, given, step in _keys(workflow)

@@ -1,9 +1,11 @@
-"""Reading and checking `class` and `subject`.
+"""Parses and validates the `class` and `subject` tags of a workflow.
 
-Beside `nodes` and beside a step's `id` other keys are the editor's, so stored workflows may have a `"subject": "Weekly
-report"` or a `"class": "wide box"`. What is no mark is therefore wrong only in a workflow that surely means to mark: by
-a subject, or a class at an input. In others it is passed over, and `validate` says so. Whatever releases below feature
-level 8 load is loaded here too, since they may have stored it: it is refused when it is sent (`Written.wrong`).
+Unknown keys at the top level and on steps belong to the editor, so a stored workflow may contain
+`"subject": "Weekly report"` or `"class": "wide box"`. An invalid tag is therefore an error only if the workflow clearly
+uses classification, through a subject or a class on an input. Otherwise it is ignored, and `validate` warns about it.
+
+Anything that releases below feature level 8 could load still loads, because they may have stored it. It is rejected
+only on submission (`DeclaredClassification.problems`).
 """
 
 from __future__ import annotations
@@ -26,19 +28,19 @@ CLASS_NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}")
 NONE: Final = "none"
 EVERY_INPUT: Final = "*"
 PERSONAL: Final = ("personal",)
-_SIMILARITY_CUTOFF: Final = 0.87  # a letter more or less
+_SIMILARITY_CUTOFF: Final = 0.87  # Allows one extra or missing letter.
 _SUBJECT_EXPRESSION: Final = re.compile(
     r"\W*(?:\w+\(\W*)*(?:inputs|context|item)(?:\??\.\w|\[)|(?:inputs|item)\Z"
 )
 
 DataClassNames = tuple[str, ...]
-"""Sorted, each once."""
+"""Sorted, unique data class names."""
 
 
 def read_classification(
     tree: Mapping[str, Any], steps: Sequence[Step], problems: list[ValidationIssue]
 ) -> DeclaredClassification:
-    """What a payload of level 2 with these steps marks. What keeps it from loading goes to `problems`."""
+    """Parse the tags of a version 2 payload. Errors that prevent loading are added to `problems`."""
     reader = ClassificationReader()
     subjects = reader.subjects("subject", tree.get("subject"), ("inputs",))
     if tree.get("class") is not None:
@@ -81,7 +83,7 @@ def read_classification(
 
 
 def built_in_of(steps: Mapping[str, DataClassNames]) -> dict[str, DataClassNames]:
-    """Of the classes of steps those that every tenant has."""
+    """Filter each step's data classes to the built-in ones, which every tenant has."""
     found = {id: tuple(name for name in names if name in BUILT_IN_CLASSES) for id, names in steps.items()}
     return {id: names for id, names in found.items() if names}
 
@@ -102,20 +104,20 @@ def _item_subjects(reader: ClassificationReader, step: Step, given: Any) -> tupl
 
 
 def with_personal(inputs: Mapping[str, DataClassNames], subjects: Iterable[str]) -> dict[str, DataClassNames]:
-    """The inputs that have a class: what a subject is computed of is `personal` unless `inputs` says otherwise."""
+    """Return the classified inputs. An input that a subject reads is `personal` unless `inputs` overrides it."""
     read = [field for text in subjects for _, field in fields_read_in(text, ("inputs", "context"))]
     found = {EVERY_INPUT if field is None else field.step_id: PERSONAL for field in read} | dict(inputs)
     return {name: classes for name, classes in sorted(found.items()) if classes}
 
 
 def looks_like_class(given: Any) -> bool:
-    """Whether it names a built-in class, however it is spelt, or nearly does."""
+    """Return whether the value names a built-in data class, ignoring case and small typos."""
     names = [name.strip().lower()[:32] for name in _listed(given)[:workflow_classes_max] if type(name) is str]
     return any(get_close_matches(name, BUILT_IN_CLASSES, cutoff=_SIMILARITY_CUTOFF) for name in names)
 
 
 def looks_like_subject(given: Any) -> bool:
-    """Whether it looks like an expression of inputs or of an item, and not like the subject of a letter."""
+    """Return whether the value looks like an expression over inputs or an item, not like an email subject."""
     return any(
         type(text) is str and "{{" not in text and _SUBJECT_EXPRESSION.match(text) for text in _listed(given)
     )
@@ -126,7 +128,7 @@ def _listed(given: Any) -> Sequence[Any]:
 
 
 class ClassificationReader:
-    """Collects where marks stand and what is wrong with them. `is_sure`: one of them cannot be an editor's key."""
+    """Collects the paths and problems of tags. `is_sure` means that at least one tag cannot be editor data."""
 
     def __init__(self) -> None:
         self.problems: list[ValidationIssue] = []
@@ -142,12 +144,12 @@ class ClassificationReader:
         self.paths[path] = None
 
     def record_new_syntax(self, path: str) -> None:
-        """At a place where releases below feature level 8 refuse the key."""
+        """Record a tag at a location where releases below feature level 8 reject the key."""
         self.record_definite_tag(path)
         self.new_syntax_path = self.new_syntax_path or path
 
     def classes(self, path: str, given: Any) -> DataClassNames | None:
-        """() for `none`; None where nothing is said, or something wrong."""
+        """Parse a `class` value. Return () for `none`, and None if it is absent or invalid."""
         if given is None:
             return None
         names = _listed(given)
@@ -165,7 +167,7 @@ class ClassificationReader:
         return tuple(sorted(set(names) - {NONE}))
 
     def subjects(self, path: str, given: Any, names: Sequence[str]) -> tuple[str, ...]:
-        """Those that are expressions of `names`."""
+        """Parse a `subject` value, and return its valid expressions, which may read only `names`."""
         if given is None:
             return ()
         self.is_sure |= looks_like_subject(given)
@@ -183,7 +185,7 @@ class ClassificationReader:
         return tuple(found)
 
     def check_class_count(self, classes: Iterable[Collection[str]]) -> bool:
-        """Whether one workflow may have all of these."""
+        """Return whether the number of distinct classes is within the limit, and record a problem if not."""
         count = len(set().union(*classes))
         if count > workflow_classes_max:
             text = (

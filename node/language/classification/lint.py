@@ -1,4 +1,7 @@
-"""Warnings of marks that do nothing, and of what stays readable of a marked value; see workflow/findings.py."""
+"""Validation warnings about tags without effect, and about classified data that stays readable.
+
+See node/language/analysis/lint.py.
+"""
 
 from __future__ import annotations
 
@@ -30,13 +33,13 @@ _PLAINTEXT_FIELDS: Final[Mapping[str, Mapping[str, str]]] = {
     "rate_limiter": dict.fromkeys(("max_requests", "per_duration"), "a rate"),
     "throttle": {"requests_per_second": "a rate"},
 }
-"""Fields by which a coordinator decides."""
+"""The fields that stay unencrypted because the coordinator acts on them."""
 _BRANCH: Final = "which branch was taken"
 _PORT_BY_RESULT: Final = frozenset({"task", "http", "set", "visualization", "renderer"})
 
 
 def check_classification(plan: Plan) -> Iterable[ValidationIssue]:
-    """Of both levels."""
+    """Yield the classification warnings for a plan of either language version."""
     if plan.level == 1:
         yield from _check_level1_tags(plan)
         return
@@ -102,7 +105,7 @@ def _check_subjects(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def _plaintext_fields(propagator: ClassPropagator, step: StepPlan) -> Iterable[tuple[str, str, ReadSet]]:
-    """(field, what everybody sees of it, what it reads)"""
+    """Yield (field, what it reveals to everybody, what it reads) for each field that stays readable."""
     data, analyzer = step.step.data or {}, propagator.analyzer
     for field, what in _PLAINTEXT_FIELDS.get(step.type, {}).items():
         yield field, what, analyzer.template_reads(step, data.get(field))

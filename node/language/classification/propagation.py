@@ -1,10 +1,12 @@
-"""The way of classes through one workflow, worked out before anything runs.
+"""Statically computes how data classes propagate through a workflow.
 
-A step has seen its own classes, those of all that it reads, and those of what ends its wait. Its result has these,
-or none if it lets go; its failure has them always, and so have the items of a loop. The shared state has those of all
-inputs and of every step that has written it. Runners follow the same rule with the values at hand: they find less
-where a branch is not taken, and more where a parent, a sub-workflow or the cache brings classes along. Items with
-a subject are `personal` where none of the classes has come that they may have.
+A step has seen the classes that it introduces, those of everything that it reads, and those of the value that ends its
+wait. Its result has these classes, or none if the step declassifies it. Its failure and its loop items always have
+them. The shared state has the classes of all inputs and of every step that has written it. Items with a subject are
+`personal` if no other class reaches them.
+
+Runners apply the same rule to actual values. They find fewer classes if a branch is not taken, and more if a parent, a
+sub-workflow or the cache supplies classified data.
 """
 
 from __future__ import annotations
@@ -41,8 +43,11 @@ _ORIGIN: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class ClassifiedDataExit:
-    """Where classes leave the workflow. `to`: the host, the named client, the Python step or the workflow; COMPUTED
-    where a template gives it; empty for the cache."""
+    """A point where classified data leaves the workflow.
+
+    `to` is the host, connection, Python step or workflow. It is `COMPUTED` if a template supplies it, and "" for the
+    cache.
+    """
 
     step: str
     kind: Literal["http", "client", "python", "sub_workflow", "cache"]
@@ -52,35 +57,35 @@ class ClassifiedDataExit:
 
 @dataclass(frozen=True, slots=True)
 class ClassifiedDataFlow:
-    """Steps are there by id, all of them, in the order of the plan."""
+    """The data classes at each point of a workflow. All steps are listed by ID, in plan order."""
 
-    inputs: Mapping[str, DataClassNames]  # those that have any; "*": every input has these too
+    inputs: Mapping[str, DataClassNames]  # Only classified inputs. "*" applies to every input.
     results: Mapping[str, DataClassNames]
     seen: Mapping[str, DataClassNames]
-    state: DataClassNames  # at the end; () where no step uses it
+    state: DataClassNames  # The classes of the final shared state, or () if no step uses it.
     letting_go: tuple[str, ...]
     exits: tuple[ClassifiedDataExit, ...]
 
     @property
     def classes(self) -> DataClassNames:
-        """All that it has."""
+        """Return all data classes in the workflow."""
         return _sorted(set().union(*self.inputs.values(), *self.seen.values()))
 
     @property
     def hosts(self) -> dict[str, str]:
-        """As `Marks.hosts`."""
+        """Return the literal hosts that receive classified data, by step ID."""
         return {each.step: each.to for each in self.exits if each.kind == "http" and each.to != COMPUTED}
 
 
 def classified_flow_of(plan: Plan, classification: WorkflowClassification | None) -> ClassifiedDataFlow:
-    """With the plan's own marks and these, which may be kept beside it."""
+    """Compute the data flow from the plan's own tags and any tags that are stored separately."""
     return ClassPropagator(
         plan, [each for each in (plan.classification, classification) if each is not None]
     ).data_flow()
 
 
 def compute_classification(plan: Plan) -> WorkflowClassification | None:
-    """What a coordinator has to know of a plan's `class` and `subject`; None: nothing gets a class by them."""
+    """Return the classification that a coordinator needs for a plan, or None if nothing is classified."""
     declared = plan.definition.classification
     steps = {step_id: classes for step_id, classes in declared.steps.items() if classes}
     if not (declared.subjects or declared.inputs or steps or declared.item_subjects):
@@ -103,8 +108,10 @@ def validate_classification(
     inputs: Mapping[str, str | Sequence[str]],
     steps: Mapping[str, str | Sequence[str]],
 ) -> WorkflowClassification:
-    """Marks to be kept beside a workflow, without `hosts`. A subject may say `context` for `inputs`. Raises LoadError
-    with every problem."""
+    """Validate tags that are stored separately from a workflow, and return them without `hosts`.
+
+    A subject may use `context` as an alias of `inputs`. Raises `LoadError` with every problem.
+    """
     reader = ClassificationReader()
     texts = reader.subjects("subject", subjects, ("inputs", "context"))
     given = {name: reader.classes(f"inputs.{name}.class", each) or () for name, each in inputs.items()}
@@ -123,7 +130,7 @@ def validate_classification(
 
 
 class ClassPropagator:
-    """The classes at every place of a plan. Lists are by index of the step; their sets only grow."""
+    """Propagates data classes through a plan to a fixed point. Lists are indexed by step, and their sets only grow."""
 
     def __init__(self, plan: Plan, classifications: Sequence[WorkflowClassification]) -> None:
         self._plan = plan
@@ -139,7 +146,7 @@ class ClassPropagator:
         self._of_all_inputs = frozenset[str]().union(*self._inputs.values())
         self._seen: list[set[str]] = [set() for _ in plan.steps]
         self._failures: list[set[str]] = [set() for _ in plan.steps]
-        self._items: list[set[str]] = [set() for _ in plan.steps]  # with those of the loops around
+        self._items: list[set[str]] = [set() for _ in plan.steps]  # Includes the items of enclosing loops.
         self._states = [self._of_all_inputs] * (len(plan.steps) + 1)  # before each step, and at the end
         loops = {segment.body: segment.steps[0] for segment in plan.segments if segment.body is not None}
         self._loop_of = {at: loops[each.scope] for each in plan.segments if each.scope for at in each.steps}
@@ -151,7 +158,7 @@ class ClassPropagator:
             self._pass()
 
     def classes_of(self, step: StepPlan, reads: ReadSet) -> set[str]:
-        """Of what a step, or a part of it, reads."""
+        """Return the data classes of the values that a step, or a part of it, reads."""
         found = set(self._states[step.index]) if reads.state else set()
         if reads.inputs is None:
             found |= self._of_all_inputs
@@ -169,7 +176,7 @@ class ClassPropagator:
         return found
 
     def failure_of(self, step: StepPlan) -> set[str]:
-        """Of its error, which names the items around it."""
+        """Return the data classes of a step's error, which includes the items of its enclosing loops."""
         return self._failures[step.index]
 
     def data_flow(self) -> ClassifiedDataFlow:
@@ -185,7 +192,7 @@ class ClassPropagator:
         )
 
     def _sort_key(self, index: int) -> tuple[int, ...]:
-        """Puts a body right behind its loop, so that a row of loops takes one pass and not one for each."""
+        """Return a key that sorts a body directly after its loop, so that consecutive loops need only one pass."""
         return (*self._sort_key(self._loop_of[index]), index) if index in self._loop_of else (index,)
 
     def _pass(self) -> None:
@@ -208,7 +215,7 @@ class ClassPropagator:
         self._states[-1] = state
 
     def _propagate_to_loops(self, at: int) -> None:
-        """From a step of a body to the loops around it. Nothing comes back from a reminder."""
+        """Propagate the classes of a body step to its enclosing loops. A reminder propagates nothing."""
         while (loop := self._loop_of.get(at)) is not None and self._plan.steps[loop].type != "approval":
             if at in self._ends:
                 self._seen[loop] |= self.result_of(at)
@@ -218,12 +225,12 @@ class ClassPropagator:
             at = loop
 
     def result_of(self, index: int) -> set[str]:
-        """Of the result of a step."""
+        """Return the data classes of a step's result."""
         return set() if self.flows[index].declassifies else self._seen[index]
 
     @staticmethod
     def _failure_sources(step: StepPlan) -> set[str]:
-        """The steps whose failure comes to it by an edge."""
+        """Return the IDs of the steps whose failure can reach this step over an edge."""
         is_guard = step.type in SHAPES and SHAPES[step.type].guard
         return {source for source, handle in step.sources if is_guard or handle == ERROR_PORT}
 

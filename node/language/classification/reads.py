@@ -1,10 +1,11 @@
-"""What each step can see of an execution's values, at both levels. Runners give a result the classes of that.
+"""Determines which values of an execution each step can read, in both language versions.
 
-Too much here masks a value that need not be; too little lets one out. So a step reads all its edges unless its type is
-known not to. That a step runs at all tells which branch was taken, and counts as no read.
+Runners give a result the data classes of everything that its step reads. Overestimating masks a value unnecessarily,
+but underestimating leaks one. A step is therefore assumed to read all its edges unless its type is known not to. The
+fact that a step runs reveals which branch was taken, but does not count as a read.
 
-Python steps get their edges and their data, also through their context, and nothing else. The headers of a named
-client see secrets only.
+Python steps receive only their edges and their data, including through their context. The headers of a node's HTTP
+client can read only secrets.
 """
 
 from __future__ import annotations
@@ -29,35 +30,37 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class ReadSet:
-    """The values that something may tell of."""
+    """The values that a step or expression may read, and therefore reveal."""
 
     inputs: frozenset[str] | None = frozenset()  # None: all
     steps: frozenset[int] = frozenset()  # their results or failures, by index in the plan
-    item: bool = False  # of any loop around it
+    item: bool = False  # The item of any enclosing loop.
     state: bool = (
-        False  # variables, context values that steps set, counter, accumulator; the cache of level 1
+        # Variables, context values that steps set, the counter, the accumulator, and the version 1 cache.
+        False
     )
-    outer: bool = False  # with `item`: not only that of the innermost loop
+    outer: bool = False  # With `item`: also the items of outer loops.
 
 
 @dataclass(frozen=True, slots=True)
 class StepFlow:
-    """How classes pass one step.
+    """Describes how data classes flow through one step.
 
-    `parts`: what a wait hands out reads less than its step: `name` (of a signal or a sub-workflow, the key of a cache
-    or a rate); `title`, `text`, `approvers`, `escalate` and `show.NAME` of an approval; `inputs.NAME` of a
-    sub-workflow. One that is not there reads all of `reads`.
+    `parts` has narrower read sets for the pieces of a wait. A piece that is not listed reads all of `reads`. The keys
+    are:
+    - `name`: the name of a signal or sub-workflow, or the key of a cache or rate limit.
+    - `title`, `text`, `approvers`, `escalate` and `show.NAME` of an approval.
+    - `inputs.NAME` of a sub-workflow.
     """
 
     reads: ReadSet
     parts: Mapping[str, ReadSet]
-    introduced_classes: tuple[str, ...]  # classes that it brings in
-    declassifies: bool  # its result has no class
+    introduced_classes: tuple[str, ...]
+    declassifies: bool  # Its result has no data class.
     writes_state: bool
-    subjects: tuple[str, ...]  # of a for_each: expressions of `item` and `index`
-    expressions: Mapping[
-        str, ReadSet
-    ]  # what each expression reads, for steps whose texts are masked in parts
+    subjects: tuple[str, ...]  # For `for_each`: expressions over `item` and `index`.
+    # what each expression reads, for steps whose texts are masked in parts
+    expressions: Mapping[str, ReadSet]
 
 
 NO_READS: Final = ReadSet()
@@ -81,22 +84,25 @@ _NAME_FIELD: Final = {
 _ROOTS: Final = frozenset({"inputs", "context", "variables"})
 _NAMES: Final = _ROOTS | {"execution"}
 _NAMES_IN_BODY: Final = _NAMES | {"item", "index", "loop"}
-"""Any other name is the first input, or a field of it."""
+"""The built-in names in a loop body. Any other name is the first input or one of its fields."""
 _PIECE: Final = re.compile(r"\w+|.", re.ASCII | re.DOTALL)
 _NAME_CHARS_MAX: Final = 200_000
-"""Of all names that one text of level 1 may mean; with more it reads every input."""
+"""The limit on the total length of the names that a version 1 string may mean. Beyond it, all inputs count as read."""
 _VARIABLES_SOUGHT_MAX: Final = 100
 
 
 def flows_of(plan: Plan) -> tuple[StepFlow, ...]:
-    """By index in the plan, with or without marks. It reads every expression again: keep the answer."""
+    """Return the flow of each step by plan index, whether or not the plan has tags.
+
+    This parses every expression again, so cache the result.
+    """
     introduced = plan.classification.steps if plan.classification is not None else {}
     analyzer = ReadAnalyzer(plan)
     return tuple(analyzer.flow_of(step, introduced.get(step.id, ())) for step in plan.steps)
 
 
 def merge_reads(all_reads: Iterable[ReadSet]) -> ReadSet:
-    """What any of them reads."""
+    """Return the union of the read sets."""
     each = list(all_reads)
     named = [reads.inputs for reads in each if reads.inputs is not None]
     return ReadSet(
@@ -109,7 +115,7 @@ def merge_reads(all_reads: Iterable[ReadSet]) -> ReadSet:
 
 
 class ReadAnalyzer:
-    """What the steps of one plan see."""
+    """Computes what the steps of one plan can read."""
 
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
@@ -135,7 +141,10 @@ class ReadAnalyzer:
         )
 
     def _by_expression(self, step: StepPlan) -> dict[str, ReadSet]:
-        """Secrets and signed links are left out. They give access to personal data, so they stay masked with it."""
+        """Return what each expression reads, except for those that use secrets or signed links.
+
+        Those give access to personal data, so they stay masked with it.
+        """
         data = step.step.data
         return {
             each.text: self.expression_reads(step, [each])
@@ -144,19 +153,19 @@ class ReadAnalyzer:
         }
 
     def data_reads(self, step: StepPlan) -> ReadSet:
-        """What all its expressions and templates read."""
+        """Return what all expressions and templates of a step read."""
         data = step.step.data
         if not isinstance(data, StepData):
             return self._level1_reads(step)
         return self.expression_reads(step, data.expressions)
 
     def template_reads(self, step: StepPlan, value: Any) -> ReadSet:
-        """What a piece of its data reads, at level 2."""
+        """Return what the templates in a piece of a version 2 step's data read."""
         template = compile_template(value)
         return NO_READS if template is None else self.expression_reads(step, template.expressions)
 
     def expression_reads(self, step: StepPlan, expressions: Iterable[CompiledExpression]) -> ReadSet:
-        """What some of its expressions read, at level 2."""
+        """Return what the given expressions of a version 2 step read."""
         in_body = step.index in self._in_body
         has_own_item = step.type in _WITH_OWN_ITEM and getattr(step.step.data, "template", None) is None
         of_loop = {"loop"} if has_own_item else {"loop", "item"}
@@ -187,7 +196,11 @@ class ReadAnalyzer:
         return ReadSet(state=is_set) if root == "variables" else ReadSet(fields, state=is_set)
 
     def _level1_reads(self, step: StepPlan) -> ReadSet:
-        """Its expressions have no grammar: whatever a text may mean counts. A variable is read by its bare name too."""
+        """Return what a version 1 step may read.
+
+        Its expressions have no grammar, so every possible meaning of a string counts. A variable can also be read by
+        its bare name.
+        """
         if step.type not in LEVEL1 or step.type in _DATA_ONLY_TYPES:
             return NO_READS
         data = {name: value for name, value in (step.step.data or {}).items() if name != "var_name"}
@@ -212,7 +225,7 @@ class ReadAnalyzer:
         return ReadSet(steps=steps, item=self._plan.level > 1 and ITEM in sources)
 
     def _takes_edges(self, step: StepPlan) -> bool:
-        """Whether it looks at its inputs though no expression names them."""
+        """Return whether the step uses its inputs even if no expression names them."""
         data = step.step.data or {}
         if step.type in ("cache", "variable"):
             return data.get("cache_op", data.get("var_op")) not in ("get", "delete")
@@ -223,7 +236,7 @@ class ReadAnalyzer:
         return step.step.overrides_builtin or step.type not in _DATA_ONLY_TYPES_LEVEL2
 
     def _use_of_state(self, step: StepPlan) -> tuple[bool, bool]:
-        """(it reads, it writes), by its type."""
+        """Return whether the step's type reads shared state, and whether it writes it."""
         data = step.step.data or {}
         if step.type == "variable" or (step.type == "cache" and self._plan.level == 1):
             operation = data.get("cache_op", data.get("var_op"))
@@ -232,7 +245,9 @@ class ReadAnalyzer:
         return adds, adds or step.type in _CONTEXT_TYPES
 
     def _names_set(self, types: Iterable[str]) -> frozenset[str] | None:
-        """The names that steps of these types may set; None: any. A trial is given a state."""
+        """Return the names that steps of these types may set, or None for any name, as in a test run with provided
+        state.
+        """
         names: list[Any] = []
         for step in self._plan.steps:
             if step.type in types and self._use_of_state(step)[1]:
@@ -255,7 +270,10 @@ class ReadAnalyzer:
 
 
 def _context_names(text: str) -> frozenset[str] | None:
-    """What `context.` may name at level 1, where a name has any characters: `a`, `a-` and `a-b` of `context.a-b`."""
+    """Return the names that may follow `context.` in version 1, or None if there are too many.
+
+    A name may contain any character, so `context.a-b` may mean `a`, `a-` or `a-b`.
+    """
     names, chars = {""}, 0
     for found in re.finditer(r"context\.", text):
         for piece in _PIECE.finditer(text, found.end()):

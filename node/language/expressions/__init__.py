@@ -1,9 +1,10 @@
-"""The expression language: string-splitting evaluators that share a value resolver, compiled to closures.
+"""Expressions of language version 1, compiled to closures that behave like the original Go engine.
 
-`evaluate_condition` (EB), `evaluate_value` (EV) and `simple_condition` (SC) are what step functions call;
-each text is compiled once and kept in a bounded cache. Start with `context.py` (what an expression sees),
-then `compiler.py` (the procedure); `arithmetic.py` is EA, `paths.py` what follows a name, `scan.py` the
-cutting of texts.
+Step functions call `evaluate_condition`, `evaluate_value` and `simple_condition`, which the language specification
+calls EB, EV and SC. They share one reference resolver. Each expression is compiled once and stored in a bounded cache.
+
+Start with `context.py` (the names available to an expression), then `compiler.py`. `arithmetic.py` is the arithmetic
+evaluator (EA), `paths.py` handles fields, indexes and methods, and `scan.py` splits the text.
 """
 
 from node.language.errors import EngineCrash, EvalError, LimitExceeded

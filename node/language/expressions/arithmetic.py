@@ -1,8 +1,8 @@
-"""Arithmetic (EA): recursive descent over the text, compiled to closures.
+"""The arithmetic evaluator (EA), a top-down parser that compiles to closures.
 
-The original parses and evaluates in one pass, so what stands before a syntax error is still evaluated, and
-may kill its process before the error is found. The parser here keeps that order: at a syntax error it
-stops, and what it has read so far is evaluated up to that point, where MISSING comes out.
+The original engine parses and evaluates in one pass. It therefore evaluates the text before a syntax error, which may
+crash it first. This parser preserves that order: the compiled expression evaluates everything up to the error, then
+returns `MISSING`.
 """
 
 from __future__ import annotations
@@ -42,18 +42,18 @@ _BLANK: Final = " \t\n\r"
 _NUMBER: Final = re.compile(r"[0-9]+(?:\.[0-9]*)?", re.ASCII)
 _IDENTIFIER: Final = re.compile(r"[A-Za-z][A-Za-z0-9_]*", re.ASCII)
 _PATH_PART: Final = re.compile(r"\.([A-Za-z0-9_-]+)|\[([0-9]+)\]", re.ASCII)
-depth_max: Final = 250  # parentheses in each other
-_nested_operands_max: Final = 6  # a chain this long is a closure per operator, a longer one a loop
+depth_max: Final = 250  # nested parentheses
+_nested_operands_max: Final = 6  # longer chains use a loop instead of one closure per operator
 _CRASH_MODULO: Final = crash("invalid expression: the right side of % is less than one")
 
 
 def looks_like_value_arithmetic(text: str) -> bool:
-    """Whether a value expression is tried as arithmetic."""
+    """Return whether a value expression should be tried as arithmetic."""
     return _VALUE_ARITHMETIC_HINT.search(text) is not None
 
 
 def looks_like_arithmetic(text: str) -> bool:
-    """Whether a reference is tried as arithmetic; a minus alone does not count."""
+    """Return whether a reference should be tried as arithmetic. A minus sign alone is not enough."""
     return _ARITHMETIC_HINT.search(text) is not None
 
 
@@ -62,16 +62,16 @@ def _missing(context: EvalContext) -> Value:
 
 
 def _syntax_error(context: EvalContext) -> Value:
-    """Stands for a syntax error in place of an operand; never called."""
+    """A sentinel operand that represents a syntax error. It is never called."""
     return MISSING
 
 
 Operand = float | EvalClosure
-"""What is known now, or a closure that finds it out."""
+"""A compile-time constant, or a closure that computes the value."""
 
 
 class _Frame:
-    """One level of the descent: the whole text, a parenthesis, or the arguments of a mathematical function."""
+    """One nesting level of the parser: the whole text, a parenthesis, or a math function's arguments."""
 
     __slots__ = ("arguments", "factors", "is_negative", "name", "operator", "sum_operator", "terms")
 
@@ -80,12 +80,12 @@ class _Frame:
         self.arguments: list[Operand] = []
         self.terms: list[tuple[str, Operand]] = []
         self.factors: list[tuple[str, Operand]] = []
-        self.sum_operator = "+"  # before the factors that are being read
+        self.sum_operator = "+"  # precedes the current product
         self.operator = "*"  # before the next factor
         self.is_negative = False  # the sign before the next factor
 
     def add(self, operand: Operand) -> None:
-        """The next factor, with its sign."""
+        """Append the next factor, applying any pending sign."""
         if self.is_negative:
             operand = _negate(operand)
             self.is_negative = False
@@ -105,7 +105,7 @@ class _Frame:
 
 
 class ArithmeticParser:
-    """Parses one arithmetic text, with a stack of its own instead of the interpreter's."""
+    """Parses one arithmetic expression, using an explicit stack instead of recursion."""
 
     def __init__(self, text: str, compiler: Compiler) -> None:
         self._text = text
@@ -124,7 +124,7 @@ class ArithmeticParser:
     def _parse(self) -> Operand:
         while True:
             operand = self._operand()
-            if operand is None:  # a level was opened: its first operand is next
+            if operand is None:  # a nested frame was opened; parse its first operand
                 continue
             if operand is _syntax_error:
                 return self._abort_on_syntax_error(_missing)
@@ -156,7 +156,7 @@ class ArithmeticParser:
                 return self._abort_on_syntax_error(_fail_after(value))
 
     def _abort_on_syntax_error(self, operand: Operand) -> EvalClosure:
-        """A syntax error: what was read before it is evaluated (it may be what kills), and then there is no value."""
+        """Return a closure that evaluates everything parsed so far, which may crash, and then gives `MISSING`."""
         while self._stack:
             frame = self._stack.pop()
             frame.add(operand)
@@ -165,7 +165,7 @@ class ArithmeticParser:
         return operand
 
     def _peek(self) -> str:
-        """The next character that is not blank, "" at the end."""
+        """Skip whitespace and return the next character, or an empty string at the end."""
         text = self._text
         while self._position < len(text) and text[self._position] in _BLANK:
             self._position += 1
@@ -178,7 +178,7 @@ class ArithmeticParser:
         self._stack.append(_Frame(name))
 
     def _operand(self) -> Operand | None:
-        """The next operand; None when it opens a level, _broken for a syntax error."""
+        """Parse the next operand. Return None if it opens a nested frame, or `_syntax_error` if it is invalid."""
         char = self._peek()
         while char == "+" or char == "-":
             self._stack[-1].is_negative ^= char == "-"
@@ -231,12 +231,12 @@ class ArithmeticParser:
 
 
 def _fail_after(operand: Operand) -> Operand:
-    """A syntax error right behind `operand`."""
+    """Return a closure that evaluates `operand` and then fails, for a syntax error directly after it."""
     return _evaluate_all([operand])
 
 
 def _chain(parts: list[tuple[str, Operand]]) -> Operand:
-    """Operands of one level, left to right. The operator of the first does not count."""
+    """Combine operands of equal precedence from left to right. The first operator is ignored."""
     left = parts[0][1]
     if len(parts) > _nested_operands_max:
         return _combine_in_loop(left, parts[1:])
@@ -260,7 +260,7 @@ def _to_number(get: EvalClosure) -> EvalClosure:
 
 
 def _path(path: str) -> EvalClosure:
-    """A path in arithmetic: a root that needs no current value, else a variable."""
+    """Compile a `node.`, `variables.` or `context.` reference, falling back to a variable of that name."""
     as_variable = compile_variable(path)
     if path.startswith("node."):
         first = compile_result_reference(path[5:])
@@ -279,9 +279,7 @@ def _path(path: str) -> EvalClosure:
 
 
 def _call_on_input(call: EvalClosure) -> EvalClosure:
-    """A value function inside arithmetic: its current value is the variable `input`, else `item`, else
-    null.
-    """
+    """Wrap a function call in arithmetic, so that its current value is `input`, else `item`, else null."""
 
     def call_on_input(context: EvalContext) -> Value:
         charge(context, 1)
@@ -327,7 +325,7 @@ def _combine(operator: str, left: Operand, right: Operand) -> Operand:
 
 
 def _combine_in_loop(first: Operand, more: list[tuple[str, Operand]]) -> EvalClosure:
-    """A long chain, left to right, without a closure in a closure for each operand."""
+    """Combine a long chain from left to right in a loop, to avoid deeply nested closures."""
     start = _as_closure(first)
     rest = [(operator, _as_closure(operand)) for operator, operand in more]
 

@@ -10,11 +10,11 @@ from node.language.expressions.scan import scan_number
 from node.language.values import Value, to_number
 
 OPERATORS: Final = ("==", "!=", "<=", ">=", "<", ">")
-"""In the order in which a condition looks for them."""
+"""The comparison operators, in the order in which a condition searches for them."""
 
 
 def equal(left: Value, right: Value) -> bool:
-    """`==`: nulls, instants, numbers (numeric text included), texts, booleans; anything else is unequal."""
+    """Compare nulls, times, numbers (including numeric strings), strings or booleans. Others are never equal."""
     if left is None or right is None:
         return left is right
     if type(left) is datetime and type(right) is datetime:
@@ -58,8 +58,9 @@ COMPARE: Final[dict[str, Callable[[Value, Value], bool]]] = {
 
 
 def compile_simple(text: str) -> Callable[[Value], bool]:
-    """SC: an operator at the start of the text and a number after it (0 if none), against a float or its
-    `value`.
+    """Compile a simple condition (SC): a leading operator and a number, which defaults to 0.
+
+    It tests a float, or the float in an object's `value` field.
     """
     if text in ("true", "false"):
         result = text == "true"

@@ -1,17 +1,18 @@
-"""From expression text to closures: the procedure of the original, decided once per text.
+"""Compiles expression text to closures that follow the original engine's evaluation procedure.
 
-The original evaluates by cutting strings at run time. Nearly every cut depends on the text alone, so it is
-made here, once; what is left is a closure from EvalContext to a value. MISSING stands for the original's
-errors, EngineCrash for what killed its process. Compilers of the language's three evaluators and of
-references (names as in the language's description):
+The original engine splits strings at run time. Nearly every split depends only on the text, so it is done once here,
+leaving a closure from `EvalContext` to a value. `MISSING` represents the original engine's errors, and `EngineCrash`
+its crashes.
+
+The evaluators, as named in the language specification, return:
 
     condition (EB)   true, false or MISSING
     value (EV)       any value or MISSING
     arithmetic (EA)  a float or MISSING (arithmetic.py)
     reference        any value or MISSING
 
-Texts repeat inside an expression (a comparison that cannot be made is tried again as a whole), so compiled
-parts are remembered by text; without that, a hostile expression would take exponential time to compile.
+The same text can be needed several times, because a failed comparison is retried as a whole. Subexpressions are
+therefore memoized by text. Otherwise a malicious expression would take exponential time to compile.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ parts_max: Final = 20_000  # compiled parts of one expression
 
 
 class Compiler:
-    """Compiles one expression; owns the memory of its parts."""
+    """Compiles one expression, and memoizes its subexpressions."""
 
     def __init__(self) -> None:
         self._parts: dict[tuple[str, str], CompiledPart] = {}
@@ -91,7 +92,8 @@ class Compiler:
         is_or = operator == "||"
 
         def both(context: EvalContext) -> Value:
-            charge(context, 1)  # `otherwise` looks at the right side again: each operator may double the work
+            # `otherwise` re-evaluates the right side, so each operator may double the work
+            charge(context, 1)
             left_is = left(context)
             if left_is is MISSING:
                 return otherwise(context)
@@ -103,7 +105,7 @@ class Compiler:
         return CompiledPart(both)
 
     def _single_condition(self, text: str) -> CompiledPart:
-        """Steps 5 to 10: everything but the logical operators."""
+        """Compile a condition without splitting at `&&` or `||` (steps 5 to 10 of the specification)."""
         if text.startswith("!") and not text.startswith("!="):
             return self._negation(text)
         opening = text.find("(")
@@ -140,7 +142,7 @@ class Compiler:
             return CompiledPart(is_null)
 
         def not_a_boolean(context: EvalContext) -> Value:
-            for argument in arguments:  # one of them may be what killed the original
+            for argument in arguments:  # evaluate them anyway, because one may raise EngineCrash
                 if argument(context) is MISSING:
                     break
             return MISSING
@@ -176,7 +178,7 @@ class Compiler:
         return CompiledPart(self._lone_reference(text))
 
     def _lone_reference(self, text: str) -> EvalClosure:
-        """Steps 9 and 10: a reference that is a boolean, else the simple condition."""
+        """Compile a boolean reference that falls back to the simple condition (specification steps 9 and 10)."""
         reference = self.reference(text)
         simple = compile_simple(text)
         if reference.constant:
@@ -194,7 +196,7 @@ class Compiler:
     # --- values (EV) ----------------------------------------------------------------------------------------
 
     def value(self, text: str, *, in_arithmetic: bool = False) -> CompiledPart:
-        """`in_arithmetic`: the text is one call out of an arithmetic expression."""
+        """Compile a value expression. `in_arithmetic` means that it is a single call within arithmetic."""
         if in_arithmetic:
             return self._memoize("call", text.strip(SPACE), self._called_value)
         return self._memoize("value", text.strip(SPACE), self._value)
@@ -215,7 +217,7 @@ class Compiler:
             if name == "map" or name in VALUE_FUNCTIONS:
                 return self._value_call(name, text[opening + 1 : -1])
         if in_arithmetic:
-            # Arithmetic would cut out this very call again and hand it back here, without end.
+            # The arithmetic parser would pass this same call back here, recursing forever.
             return CompiledPart(crash(f"invalid expression: unknown function in {text}"))
         computed: CompiledPart = MISSING_PART
         if arithmetic.looks_like_value_arithmetic(text):
@@ -285,8 +287,9 @@ class Compiler:
         return self._resolve(text, try_arithmetic=True)
 
     def _resolve(self, text: str, *, try_arithmetic: bool) -> CompiledPart:
-        """The first form that `text` has. `try_arithmetic` is off where arithmetic has failed on it
-        before.
+        """Compile `text` as the first form that matches: a literal, arithmetic, or a name.
+
+        `try_arithmetic` is False if the caller has already tried arithmetic.
         """
         if text and text[0] in "\"'" and text[0] == text[-1]:
             return CompiledPart(crash(lone_quote_message(text))) if len(text) == 1 else constant(text[1:-1])
@@ -305,7 +308,10 @@ class Compiler:
 
 
 def ternary_parts(text: str) -> tuple[str, str, str] | None:
-    """Condition and both values: cut at the first `?`, and the first `:` after it, wherever they stand."""
+    """Split a ternary into its condition and both values, or return None if it is not one.
+
+    The text is split at the first `?` and the next `:`, even inside quotes or parentheses.
+    """
     question_mark_at = text.find("?")
     colon = text.find(":", question_mark_at) if question_mark_at > 0 else -1
     return (
@@ -376,7 +382,7 @@ def _null_if_missing(part: CompiledPart) -> CompiledPart:
 
 
 def _compare(operator: str, left: CompiledPart, right: CompiledPart, otherwise: EvalClosure) -> EvalClosure:
-    """A comparison; a side that does not resolve leaves the decision to `otherwise`."""
+    """Build a comparison that falls back to `otherwise` if either side does not resolve."""
     compare = COMPARE[operator]
     left_run, right_run = left.run, right.run
     if right.constant and type(right.value) is float and right.value == right.value:
@@ -404,7 +410,7 @@ def _compare(operator: str, left: CompiledPart, right: CompiledPart, otherwise: 
 def _compare_with_number(
     operator: str, left: EvalClosure, number: float, otherwise: EvalClosure
 ) -> EvalClosure:
-    """The commonest condition, without calls for a float on the left; one closure for each operator."""
+    """Build the most common condition, with one closure per operator and a fast path for floats."""
     compare = COMPARE[operator]
 
     def slow(value: Value, context: EvalContext) -> Value:

@@ -1,4 +1,4 @@
-"""What an expression sees."""
+"""The evaluation context of an expression."""
 
 from __future__ import annotations
 
@@ -8,13 +8,16 @@ from node.language.values import Value
 
 
 class EvalContext:
-    """The names an expression can reach; cheap to make and to reuse.
+    """The values that an expression can reference. It is cheap to create and to reuse.
 
-    `value` is the current value (`input`, `item`). `variables` are the workflow's variables plus those
-    that the step adds (index, items, accumulator …; a step that sets `item` itself hides a workflow
-    variable of that name). `context` is constants overlaid by variables, `results` the results of finished
-    steps by id. Evaluators never change any of them, so a step that evaluates per item sets `value` and
-    the entries of its own `variables` dict between two evaluations.
+    - `value` is the current value (`input`, `item`).
+    - `variables` holds the workflow's variables and those that the step adds, such as `index`, `items` and
+      `accumulator`. A step's own `item` shadows a workflow variable of that name.
+    - `context` holds the context constants, overridden by the context variables.
+    - `results` holds the results of finished steps, by id.
+
+    Evaluators never modify these. A step that loops over items can therefore update `value` and its own `variables`
+    dict between evaluations.
     """
 
     __slots__ = ("context", "results", "spent", "value", "variables")
@@ -30,4 +33,4 @@ class EvalContext:
         self.variables = variables
         self.context = context
         self.results = results
-        self.spent = 0  # evaluation steps of the current evaluation; the evaluators' own
+        self.spent = 0  # evaluation steps used so far, counted by the evaluators

@@ -1,4 +1,4 @@
-"""The faces of the evaluators: texts are compiled once and kept in a bounded cache."""
+"""The entry points of the evaluators. Each expression is compiled once and stored in a bounded cache."""
 
 from __future__ import annotations
 
@@ -15,12 +15,13 @@ from node.language.expressions.paths import MISSING
 from node.language.steps.casing import trim_space
 from node.language.values import Value
 
-cached_max: Final = 4096  # expressions of a few hundred definitions; some 2 KB each
+cached_max: Final = 4096  # enough for a few hundred definitions, at about 2 KB per expression
 
 
 def evaluate_condition(text: str, context: EvalContext) -> bool:
-    """EB: whether a condition holds. Raises EvalError where it has no answer, EngineCrash and
-    LimitExceeded.
+    """Evaluate a condition (EB).
+
+    Raises `EvalError` if it has no result, `EngineCrash` or `LimitExceeded`.
     """
     context.spent = 0
     try:
@@ -33,7 +34,10 @@ def evaluate_condition(text: str, context: EvalContext) -> bool:
 
 
 def evaluate_value(text: str, context: EvalContext) -> Value:
-    """EV: the value of an expression. Raises EvalError where it has none, EngineCrash and LimitExceeded."""
+    """Evaluate a value expression (EV).
+
+    Raises `EvalError` if it has no value, `EngineCrash` or `LimitExceeded`.
+    """
     context.spent = 0
     try:
         value = compiled_value(text)(context)
@@ -45,7 +49,7 @@ def evaluate_value(text: str, context: EvalContext) -> Value:
 
 
 def _describe_failure(text: str, context: EvalContext) -> str:
-    """Of a ternary the original names the part that has no value."""
+    """Return the error message. For a ternary, it names the part that failed, as the original engine does."""
     text = trim_space(text)
     while (parts := ternary_parts(text)) is not None:
         is_met = compiled_condition(parts[0])(context)
@@ -56,30 +60,28 @@ def _describe_failure(text: str, context: EvalContext) -> str:
 
 
 def simple_condition(text: str, value: Value) -> bool:
-    """SC: an operator and a number at the start of `text`, against a float or the float in `value`'s
-    `value`.
-    """
+    """Evaluate a simple condition (SC), such as `> 5`, against a float or an object's `value` field."""
     return _compiled_simple(text)(value)
 
 
 @lru_cache(maxsize=cached_max)
 def compiled_condition(text: str) -> EvalClosure:
-    """The closure behind evaluate_condition, for loops over items: MISSING stands for EvalError.
+    """Return the closure that `evaluate_condition` uses, for loops over items.
 
-    The caller sets `context.spent` to 0 before each call.
+    It returns `MISSING` instead of raising `EvalError`. The caller must reset `context.spent` to 0 before each call.
     """
     return _compile(Compiler().condition, text)
 
 
 @lru_cache(maxsize=cached_max)
 def compiled_value(text: str) -> EvalClosure:
-    """The closure behind evaluate_value; see compiled_condition."""
+    """Return the closure that `evaluate_value` uses. See `compiled_condition`."""
     return _compile(Compiler().value, text)
 
 
 @lru_cache(maxsize=cached_max)
 def compiled_arithmetic(text: str) -> EvalClosure:
-    """The closure of an arithmetic text (EA): a float or MISSING."""
+    """Return the closure of an arithmetic expression (EA), which gives a float or `MISSING`."""
     return _compile(Compiler().arithmetic, text)
 
 

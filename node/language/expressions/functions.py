@@ -1,7 +1,6 @@
-"""Value functions (`sum`, `sort`, `zip` …) and the mathematics of arithmetic, as Go computes it.
+"""Value functions (`sum`, `sort`, `zip` …) and math functions, with the same results as Go.
 
-A value function gets evaluated arguments and returns its value, or MISSING where the original reports an
-error.
+A value function receives evaluated arguments. It returns `MISSING` where the original engine reports an error.
 """
 
 from __future__ import annotations
@@ -17,14 +16,14 @@ _INT64_MIN = -(1 << 63)
 
 
 def to_int64(number: float) -> int:
-    """Go's int(x) on amd64: cut toward zero; NaN and what does not fit become the smallest int64."""
+    """Truncate like Go's `int(x)` on amd64. NaN and out-of-range values become the smallest int64."""
     if -9.223372036854775808e18 <= number < 9.223372036854775808e18:
         return int(number)
     return _INT64_MIN
 
 
 def modulo(left: float, right: float) -> float | None:
-    """`left % right` on truncated operands, sign of the left; None where the right one truncates to 0."""
+    """Return the remainder of the truncated operands, with the sign of `left`, or None for a zero divisor."""
     divisor = to_int64(right)
     if divisor == 0:
         return None
@@ -75,7 +74,7 @@ MATH: Final[dict[str, Callable[[float], float]]] = {
 
 
 def to_numbers(items: Sequence[Value]) -> list[float] | None:
-    """All items as numbers, None if one is none."""
+    """Convert all items to numbers, or return None if any is not numeric."""
     found: list[float] = []
     for item in items:
         number = item if type(item) is float else to_number(item)
@@ -110,7 +109,7 @@ def _avg(arguments: Sequence[Value]) -> Value:
 
 
 def extreme(found: Sequence[float], *, largest: bool) -> float:
-    """The first smallest or largest; a NaN wins only from the first place, as in a plain loop."""
+    """Return the first minimum or maximum. The result is NaN only if the first element is NaN."""
     result = found[0]
     for number in found:
         if number > result if largest else number < result:
@@ -218,7 +217,7 @@ def _zip(arguments: Sequence[Value]) -> Value:
 
 
 def sort_cost(items: list[Value]) -> int:
-    """Comparisons that sort_values needs for these items."""
+    """Return the evaluation steps to charge for sorting these items with `sort_values`."""
     if _sorts_natively(items):
         return len(items)
     return len(items) * (len(items) - 1) // 2
@@ -232,7 +231,7 @@ def _sorts_natively(items: list[Value]) -> bool:
 
 
 def sort_values(items: list[Value]) -> list[Value]:
-    """The original's exchange sort. Where all items are plain texts or numbers any sort gives the same."""
+    """Sort like the original engine's exchange sort. Uses `sorted` where that gives the same result."""
     if _sorts_natively(items):
         return sorted(items)
     rows = [(to_number(item), text_form(item), item) for item in items]
@@ -295,7 +294,7 @@ VALUE_FUNCTIONS: Final[dict[str, Callable[[Sequence[Value]], Value]]] = {
     "sample": _sample,
     "zip": _zip,
 }
-"""All but `map`, which needs its second argument unevaluated."""
+"""All value functions except `map`, which needs its second argument unevaluated."""
 
 CONDITION_FUNCTIONS: Final = frozenset(
     {

@@ -1,4 +1,4 @@
-"""What compiled expressions are made of."""
+"""The building blocks of compiled expressions, and the evaluation budget."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ EvalClosure = Callable[[EvalContext], Value]
 
 @dataclass(frozen=True, slots=True)
 class CompiledPart:
-    """A compiled part. `constant` parts give the same value in every context."""
+    """A compiled subexpression. A `constant` one has the same value in every context."""
 
     run: EvalClosure
     constant: bool = False
@@ -33,14 +33,14 @@ MISSING_PART: Final = constant(MISSING)
 
 
 def charge(context: EvalContext, steps: int) -> None:
-    """Count evaluation steps against the bound."""
+    """Count evaluation steps, and raise `LimitExceeded` if they exceed `steps_max`."""
     context.spent += steps
     if context.spent > steps_max:
         raise LimitExceeded(f"expression takes too many evaluation steps (limit: {steps_max})")
 
 
 def child_context(context: EvalContext, value: Value) -> EvalContext:
-    """A context for another current value in which `item` and `input` keep what they mean in `context`."""
+    """Return a context with a new current value, in which the variables `item` and `input` are unchanged."""
     variables = context.variables
     if context.value is not None and not ("item" in variables and "input" in variables):
         variables = {"item": context.value, "input": context.value, **variables}

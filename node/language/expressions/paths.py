@@ -1,6 +1,6 @@
-"""Paths into a value: `profile.tags[0].toUpperCase()`, compiled to a closure over the value.
+"""Compiles paths such as `profile.tags[0].toUpperCase()` to closures that take a value.
 
-A path that leads nowhere gives MISSING; nothing here raises but EngineCrash.
+A path that does not resolve gives `MISSING`. The only exception raised is `EngineCrash`.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ class _Missing:
 
 
 MISSING: Final = _Missing()
-"""What a compiled expression returns where the original reports an error."""
+"""The sentinel that a compiled expression returns where the original engine reports an error."""
 
 Getter = Callable[[Value], Value]
 
 
 def crash(text: str) -> Callable[[object], Value]:
-    """A closure that fails as the original's process did, with `text` as the explanation."""
+    """Return a closure that raises `EngineCrash(text)`, for input that crashes the original engine."""
 
     def fail(_: object) -> Value:
         raise EngineCrash(text)
@@ -42,14 +42,14 @@ def lone_quote_message(text: str) -> str:
 
 
 def compile_path(path: str) -> Getter:
-    """The closure that follows `path` from a value; an empty path gives the value itself."""
+    """Return a closure that follows `path` from a value. An empty path gives the value itself."""
     parts = split_path(path)
     if len(parts) == 1:
         return _compile_part(parts[0])
     steps: list[Getter] = []
     for part in parts:
         steps.append(_compile_part(part))
-        if part == "length":  # ends the path at once, whatever follows
+        if part == "length":  # the rest of the path is ignored
             break
     if not steps:
         return lambda value: value
@@ -116,7 +116,7 @@ def _compile_index(part: str) -> Getter:
 
 
 def parse_literal(text: str) -> Value:
-    """A literal's value, MISSING for anything else. Raises EngineCrash for a lone quote."""
+    """Return a literal's value, or `MISSING` for other text. Raises `EngineCrash` for a lone quote."""
     if text and text[0] in "\"'" and text[0] == text[-1]:
         if len(text) == 1:
             raise EngineCrash(lone_quote_message(text))

@@ -1,4 +1,4 @@
-"""References by name (forms 5 to 10): results, variables, context values, and paths on the current value."""
+"""Compiles references to step results, variables, context values, and paths on the current value."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.language.values import Value
 
 
 def compile_name(text: str) -> CompiledPart:
-    """References by name: forms 5 to 10."""
+    """Compile a reference by name (forms 5 to 10 in the language specification)."""
     if text.startswith("node."):
         return CompiledPart(compile_result_reference(text[5:]))
     if text.startswith("variables."):
@@ -61,12 +61,14 @@ def current_value_unwrapped(context: EvalContext) -> Value:
 
 
 referenced_step_ids: ContextVar[set[str] | None] = ContextVar("named_steps", default=None)
-"""Where it has a set, that gets the ids that a text may mean while it is compiled. Of `node.a + 1` these are `a`, and
-`a + 1`, which is what the original looks for where there is no `a`."""
+"""If set, collects the step ids that an expression may reference while it is being compiled.
+
+For `node.a + 1`, these are `a` and `a + 1`. The original engine looks up the latter if there is no step `a`.
+"""
 
 
 def compile_result_reference(rest: str) -> EvalClosure:
-    """`node.<rest>`: the id ends at the first dot."""
+    """Compile `node.<rest>`. The step id ends at the first dot."""
     step_id, dot, path = rest.partition(".")
     if (named := referenced_step_ids.get()) is not None:
         named.add(step_id)
@@ -82,14 +84,14 @@ def compile_result_reference(rest: str) -> EvalClosure:
 
 
 def compile_context_reference(name: str) -> EvalClosure:
-    """`context.<name>`: the name is everything after the dot."""
+    """Compile `context.<name>`. The name is everything after the dot."""
     return lambda context: context.context.get(name, MISSING)
 
 
 def compile_variable(rest: str) -> EvalClosure:
-    """`variables.<rest>`: the name ends at the first dot or bracket.
+    """Compile `variables.<rest>`. The name ends at the first dot or bracket.
 
-    `item` and `input` are variables too, with the current value, unless it is null or the names are taken.
+    If no such variables exist, `item` and `input` resolve to the current value, unless it is null.
     """
     end = min((at for at in (rest.find("."), rest.find("[")) if at >= 0), default=len(rest))
     name = rest[:end]

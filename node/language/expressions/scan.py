@@ -1,6 +1,6 @@
-"""Splitting of expression texts: the original has no tokenizer, it cuts strings, and these are its knives.
+"""String-splitting helpers that match the original engine, which has no tokenizer.
 
-All functions look at ASCII characters only, so it makes no difference that the original scans bytes.
+The original engine scans bytes. The results are the same, because all delimiters are ASCII.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from node.language.values import parse_float
 
 
 def find_operator(text: str, operator: str) -> int:
-    """Index of the first `operator` outside parentheses, or -1. Quotes and brackets are not respected."""
+    """Return the index of the first `operator` outside parentheses, or -1. Quotes and brackets are ignored."""
     start = text.find(operator)
     if start < 0:
         return -1
@@ -27,7 +27,7 @@ def find_operator(text: str, operator: str) -> int:
 
 
 def unwrap(text: str, strip: str) -> str:
-    """The text without the pairs of parentheses, and white space, that enclose all of it."""
+    """Strip the pairs of parentheses that enclose the whole text, and the whitespace inside them."""
     if not (text.startswith("(") and text.endswith(")")):
         return text
     closes: dict[int, int] = {}
@@ -48,9 +48,7 @@ def unwrap(text: str, strip: str) -> str:
 
 
 def split_arguments(text: str, strip: str, *, nested: bool) -> list[str]:
-    """Arguments between commas outside quotes and, when `nested`, outside parentheses. No text, no
-    argument.
-    """
+    """Split at commas outside quotes and, if `nested`, outside parentheses. Empty text has no arguments."""
     arguments: list[str] = []
     quote = ""
     depth = 0
@@ -76,7 +74,7 @@ def split_arguments(text: str, strip: str, *, nested: bool) -> list[str]:
 
 
 def split_path(path: str) -> list[str]:
-    """Parts of a path: cut at dots outside parentheses and brackets, empty parts dropped."""
+    """Split a path at dots outside parentheses and brackets, and drop empty parts."""
     if "(" not in path and "[" not in path and ")" not in path and "]" not in path:
         return [part for part in path.split(".") if part]
     parts: list[str] = []
@@ -100,9 +98,7 @@ def split_path(path: str) -> list[str]:
 
 
 def call_end(text: str, start: int) -> int:
-    """Index after the parenthesis that closes the one at `start`, quotes respected; -1 when nothing closes
-    it.
-    """
+    """Return the index after the parenthesis that closes the one at `start`, or -1. Quoted text is skipped."""
     depth = 0
     quote = ""
     for index in range(start, len(text)):
@@ -121,7 +117,7 @@ def call_end(text: str, start: int) -> int:
     return -1
 
 
-# --- the number that a simple condition starts with (Go's Sscanf with %f) ---------------------------------
+# --- the number in a simple condition (Go's Sscanf with %f) -------------------------------------------------
 
 _SCAN = re.compile(
     r"(?:[nN][aA][nN]|[+-]?[iI][nN][fF]"
@@ -133,7 +129,7 @@ _BLANK_LINE_BREAK = re.compile(r"[^\S\n]*\n")
 
 
 def scan_number(text: str) -> float:
-    """The number at the start of `text` after white space; 0 when there is none that can be read."""
+    """Return the number at the start of `text`, after any whitespace, or 0 if there is no valid one."""
     if _BLANK_LINE_BREAK.match(text):
         return 0.0
     token_match = _SCAN.match(text.lstrip())

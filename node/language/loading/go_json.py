@@ -1,11 +1,11 @@
-"""JSON into typed fields, as strictly as Go's encoding/json does it and with its error texts.
+"""Decodes JSON into typed fields, with the strictness and error messages of Go's `encoding/json`.
 
-Keys match in any letter case, the last of several wins, null leaves a field alone. Like Go's decoder this goes on
-after a value of the wrong type and reports the first one at the end.
+Keys match case-insensitively, the last duplicate wins, and null leaves a field unchanged. As in Go, decoding continues
+after a type mismatch, and the first mismatch is reported at the end.
 
-Two ways through: JSON is first parsed with plain Python numbers. Where the text of a number matters (a fraction for
-an integer field, a number out of range), ExactNeeded is raised and the caller parses again with NumberText, which
-keeps it. Everything here takes either.
+JSON is first parsed with plain Python numbers. If the source text of a number matters (a fraction in an integer field,
+or a number out of range), `ExactNumbersNeeded` is raised. The caller then parses again with `NumberText`, which
+preserves the text. All functions here accept both forms.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ _INT64_MIN, _INT64_MAX = -(1 << 63), (1 << 63) - 1
 
 
 class ExactNumbersNeeded(Exception):
-    """Parse again with NumberText: the text of a number decides."""
+    """The source text of a number is needed, so the caller must parse again with `NumberText`."""
 
 
 class NumberText(str):
-    """A JSON number as its text."""
+    """The source text of a JSON number."""
 
     __slots__ = ()
 
 
 class DuplicateKeyDict(dict[str, Any]):
-    """A JSON object with repeated keys: the last of each as usual, all of them in `pairs`."""
+    """A JSON object with duplicate keys. The dict has the last value of each key, and `pairs` has all."""
 
     __slots__ = ("pairs",)
 
@@ -40,18 +40,20 @@ class DuplicateKeyDict(dict[str, Any]):
 
 
 def object_from_pairs(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """object_pairs_hook of the parser."""
+    """Build a JSON object that preserves duplicate keys. This is the parser's `object_pairs_hook`."""
     found = dict(pairs)
     return found if len(found) == len(pairs) else DuplicateKeyDict(pairs)
 
 
 def pairs_of(data: Mapping[str, Any]) -> Iterable[tuple[str, Any]]:
-    """Keys and values in the order of the text, repeated keys included."""
+    """Return the key-value pairs in source order, including duplicates."""
     return data.pairs if type(data) is DuplicateKeyDict else data.items()
 
 
 class TypeMismatch(ValueError):
-    """A value of the wrong type. The text is Go's (`json: cannot unmarshal …`), `path` the place in the data."""
+    """A value has the wrong type. `text` is Go's message (`json: cannot unmarshal …`), and `path` locates
+    the value.
+    """
 
     def __init__(self, text: str, path: str = "") -> None:
         super().__init__(text)
@@ -60,7 +62,7 @@ class TypeMismatch(ValueError):
 
 
 def kind_of(value: Any) -> str:
-    """Go's word for the kind of a JSON value."""
+    """Return Go's name for the type of a JSON value."""
     if value is None:
         return "null"
     if value is True or value is False:
@@ -73,7 +75,7 @@ def kind_of(value: Any) -> str:
 
 
 def fold_key(key: str) -> str:
-    """The key as Go compares it with a field name: letter case ignored, the two odd letters included."""
+    """Case-fold a key as Go does to match field names, including the long s and the Kelvin sign."""
     if not key.isascii():
         key = key.replace("\u017f", "s").replace("\u212a", "k")
     return key.lower()
@@ -86,11 +88,11 @@ class GoStructDecoder:
 
     def __init__(self, name: str, prefix: str = "") -> None:
         self.name = name
-        self.prefix = prefix  # path of the enclosing field, with its dot
+        self.prefix = prefix  # The path of the enclosing field, with a trailing dot.
         self.mismatch: TypeMismatch | None = None
 
     def record_mismatch(self, value: Any, path: str, go_type: str, *, number: str = "") -> None:
-        """Note that `value` does not fit; the first note counts."""
+        """Record that `value` has the wrong type, unless a mismatch is already recorded."""
         if self.mismatch is None:
             what = f"number {number}" if number else kind_of(value)
             where = f"{self.name}.{self.prefix}{path}"
@@ -141,7 +143,7 @@ class GoStructDecoder:
         return None
 
     def anything(self, value: Any, path: str) -> Value:
-        """Any JSON value, numbers as floats."""
+        """Decode any JSON value, and convert its numbers to floats."""
         if type(value) is str or value is None or value is True or value is False:
             return value
         if type(value) is int or type(value) is float:
@@ -244,7 +246,7 @@ _LIST_KINDS = frozenset({"string_list", "cases", "context_values"})
 
 
 class FieldTable:
-    """The fields of one step type, ready to decode `data` objects. Made once per type."""
+    """Decodes the `data` objects of one step type. Each type has one instance."""
 
     __slots__ = ("_by_name", "_empty", "_required", "name")
 
@@ -255,14 +257,14 @@ class FieldTable:
         self._required = tuple((field.name, field.kind) for field in fields if field.required)
 
     def decode(self, data: Mapping[str, Any]) -> dict[str, Any]:
-        """All fields by name, None where absent or null.
+        """Return all fields by name, with None for those that are absent or null.
 
-        Raises TypeMismatch for a value of the wrong type and for a required field that is missing.
+        Raises `TypeMismatch` if a value has the wrong type or a required field is missing.
         """
         struct = GoStructDecoder(self.name)
         found: dict[str, Any] = dict(self._empty)
         by_name = self._by_name
-        non_numeric: set[str] = set()  # any_number fields that hold something else: present, but None
+        non_numeric: set[str] = set()  # `any_number` fields that are present but decode to None.
         for key, value in pairs_of(data):
             entry = by_name.get(key)
             if entry is None:

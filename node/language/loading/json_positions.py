@@ -1,6 +1,6 @@
-"""Where in a JSON text a path like `nodes[3].data.op` stands: line and column, from 1.
+"""Finds the line and column of a path such as `nodes[3].data.op` in JSON text.
 
-The text has been parsed before, so it is JSON; for anything else the places found are only less exact.
+The text is expected to be valid JSON that was parsed earlier. Other text only gives less exact positions.
 """
 
 from __future__ import annotations
@@ -16,19 +16,22 @@ _SCALAR = re.compile(r"[^\s,\]}]*")
 
 
 class TextPosition(NamedTuple):
-    """A position for people: both from 1."""
+    """A line and column, both counted from 1."""
 
     line: int
     column: int
 
 
 def parse_path(path: str) -> list[str | int]:
-    """`nodes[3].data.op` as ["nodes", 3, "data", "op"]."""
+    """Split a path such as `nodes[3].data.op` into `["nodes", 3, "data", "op"]`."""
     return [int(index) if index else name for name, index in _PART.findall(path)]
 
 
 def position_of_path(text: str, path: str) -> TextPosition | None:
-    """The value that the path leads to, or the deepest place on the way that exists; None for an empty path."""
+    """Return the position of the value at `path`, or of its deepest existing ancestor.
+
+    Returns None if the path is empty or its first part does not exist.
+    """
     offset = _start_of_value(text, 0)
     found = None
     for part in parse_path(path):
@@ -40,7 +43,6 @@ def position_of_path(text: str, path: str) -> TextPosition | None:
 
 
 def position_at_offset(text: str, offset: int) -> TextPosition:
-    """Line and column of an offset."""
     line_start = text.rfind("\n", 0, offset) + 1
     return TextPosition(text.count("\n", 0, offset) + 1, offset - line_start + 1)
 
@@ -51,7 +53,7 @@ def _start_of_value(text: str, offset: int) -> int:
 
 
 def _enter(text: str, offset: int, part: str | int) -> int | None:
-    """Offset of a member or an item of the value at `offset`."""
+    """Return the offset of a member or item of the value at `offset`."""
     opening = text[offset : offset + 1]
     if opening == "{" and isinstance(part, str):
         return _member(text, offset, part)

@@ -1,8 +1,8 @@
-"""The loader: payload text -> Definition, as strict and as lenient as the original's decoder.
+"""Loads a payload into a `Definition`, and accepts exactly what the original Go engine's decoder does.
 
-What it checks is what the original checks at load: JSON, field types, required fields. Cycles, duplicate ids and
-edges to nowhere are graph.py's. Two things of our own sit beside the original's keys: `language` (which level of
-the language), and `inputs` (declared inputs), plus `policy` on nodes and `policy.labels` beside them.
+Like that engine, the loader checks JSON syntax, field types and required fields. node/language/graph.py checks for
+cycles, duplicate IDs and dangling edges. The keys that this project adds are `language` (the language version),
+`inputs` (declared inputs), `policy` on steps, and the top-level `policy.labels`.
 """
 
 from __future__ import annotations
@@ -62,10 +62,10 @@ from node.language.v2 import loader as level2
 
 __all__ = ["LoadError", "ValidationIssue", "load", "read_workflow_id"]
 
-body_bytes_max: Final = 10 * 1024 * 1024  # as the original's server
+body_bytes_max: Final = 10 * 1024 * 1024  # The same limit as the original Go server.
 steps_max: Final = 10_000
 edges_max: Final = 100_000
-depth_max: Final = 100  # of arrays and objects in the payload; far below the interpreter's own limit
+depth_max: Final = 100  # Nesting of arrays and objects, far below Python's recursion limit.
 problems_max: Final = 100  # reported at once
 
 _PREFIX = "failed to parse payload: "
@@ -83,12 +83,13 @@ def load(
     for_others: bool = False,
     packages: Packages = NO_PACKAGES,
 ) -> Definition:
-    """The definition that a payload describes.
+    """Load a workflow definition from JSON text or parsed JSON.
 
-    `registry` has the step types (default: the built-in ones of level 1). Raises LoadError with the original's
-    text and every problem found. Accepts parsed JSON too, for callers that have it. `for_others`: it is not to run in
-    this process, whose Python steps then do not count for a workflow that requires node labels. Of `packages`
-    it gets those that its steps need (packages/pins.py).
+    `registry` holds the step types, and defaults to the built-in types of language version 1. `for_others` means that
+    the workflow will not run in this process. The local Python steps are then ignored if the workflow requires node
+    labels. The definition uses only those `packages` that its steps need (node/language/packages/pins.py).
+
+    Raises `LoadError` with the original Go engine's message and every problem found.
     """
     text = _text(payload)
     step_types = LEVEL1 if registry is None else registry
@@ -102,7 +103,7 @@ def load(
 
 
 def _pin_packages(loaded: Definition, text: str) -> Definition:
-    """With the packages of its steps. A text that has them where they belong is canonical as it is."""
+    """Add the package pins of its steps to a definition. Text that starts with those pins is already canonical."""
     types = [found for found in map(loaded.type_of, loaded.steps) if found is not None and found.parameters]
     if types:
         _check_no_code_by_edge(loaded)
@@ -130,7 +131,7 @@ def _check_no_code_by_edge(loaded: Definition) -> None:
 
 
 def read_workflow_id(payload: bytes) -> str:
-    """The `workflow_id` of a payload that loads, without its step types."""
+    """Return the `workflow_id` of a valid payload, without needing its step types."""
     tree = _parse(_text(payload), exact=True) or {}
     if tree.get("language") == "2":
         return tree.get("workflow_id") or ""
@@ -160,7 +161,7 @@ def _too_large(text: str) -> LoadError:
 
 
 def _replace_bytes(error: UnicodeError) -> tuple[str, int]:
-    # Go puts one U+FFFD for each byte that is not UTF-8; Python's own handler one for each run.
+    # Go writes one U+FFFD for each invalid byte, while Python's handler writes one for each sequence.
     assert isinstance(error, UnicodeDecodeError)
     return "\ufffd" * (error.end - error.start), error.end
 
@@ -186,7 +187,10 @@ _EXACT = json.JSONDecoder(
 
 
 def _parse(text: str, *, exact: bool) -> Any:
-    """The JSON value. Raises LoadError with Go's words for a syntax error, ExactNeeded for a giant number."""
+    """Parse JSON text.
+
+    Raises `LoadError` with Go's message for a syntax error, and `ExactNumbersNeeded` for a huge number.
+    """
     stripped = text.strip(_SPACE)
     decoder = _EXACT if exact else _PLAIN
     try:
@@ -251,7 +255,7 @@ def _table(step_type: StepType) -> FieldTable:
 
 
 def _id_of(node: Any) -> str | None:
-    """The id of a node that may be wrong in other ways, None when it has none that is a text."""
+    """Return the ID of a possibly invalid step, or None if it has no string ID."""
     pairs = pairs_of(node) if isinstance(node, dict) else ()
     return next((value for key, value in pairs if fold_key(key) == "id" and type(value) is str), None)
 
@@ -264,8 +268,8 @@ class _Loader:
         self._step_types = step_types
         self._exact = exact
         self._problems: list[ValidationIssue] = []
-        self._ids: list[str | None] = []  # of all nodes, refused ones too
-        self._fatal: str | None = None  # what ends the original's decoder at once
+        self._ids: list[str | None] = []  # Includes the IDs of rejected steps.
+        self._fatal: str | None = None  # The error that would abort the Go decoder.
         self._payload = GoStructDecoder("Payload")
 
     def load(self, packages: Packages, *, for_others: bool) -> Definition:
@@ -356,7 +360,7 @@ class _Loader:
         )
 
     def _canonical(self, tree: Mapping[str, Any]) -> bytes:
-        """The text without white space. Where decoding lost something that matters, the text as it came."""
+        """Return the payload as compact JSON, or unchanged if decoding lost significant details."""
         text = self._text
         if not self._exact and not _has_duplicate_keys(tree):
             with contextlib.suppress(ValueError):  # 1e400
@@ -364,7 +368,7 @@ class _Loader:
         return text.encode("utf-8", "replace")
 
     def _add_graph_problems(self, edges: list[FlowEdge]) -> None:
-        """Where nodes are refused, also what is wrong between them, so that one look shows all."""
+        """Add the graph problems if there are other problems already, so that the user sees them all at once."""
         if self._problems:
             self._problems += repeated_ids(self._ids)
             self._problems += unknown_targets(
@@ -407,7 +411,7 @@ class _Loader:
             return {}
 
     def _plain(self, value: Any, path: str) -> Any:
-        """JSON data with ordinary numbers and objects."""
+        """Convert parsed JSON to ordinary Python numbers and dicts."""
         if type(value) is NumberText:
             return int(value) if value.removeprefix("-").isdigit() and len(value) < 20 else float(value)
         if type(value) is list:
@@ -415,7 +419,7 @@ class _Loader:
         if isinstance(value, dict):
             return {key: self._plain(item, path) for key, item in value.items()}
         if type(value) is int and value.bit_length() > 1023:
-            return math.inf if value > 0 else -math.inf  # as 1e400 is read
+            return math.inf if value > 0 else -math.inf  # Consistent with how 1e400 is parsed.
         return value
 
     # --- nodes ----------------------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
-"""A workflow as people save it, JSON or YAML in any encoding, and the JSON that it means.
+"""Reads workflow files, in JSON or YAML and in any Unicode encoding, and converts them to JSON.
 
-`decode_text` takes the bytes of any file that a person gives; `read_source` what a workflow, or an object of inputs, is
-written in.
+`decode_text` decodes the bytes of any user-supplied file. `read_source` parses the text of a workflow or an inputs
+object.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 SourceFormat = Literal["json", "yaml"]
 
-# The longer ones first: the mark of UTF-32 begins with that of UTF-16.
+# UTF-32 comes before UTF-16, because its byte-order mark starts with that of UTF-16.
 _BYTE_ORDER_MARKS: Final = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
@@ -35,7 +35,7 @@ _BYTE_ORDER_MARKS: Final = (
 
 
 class SourceInvalid(ValueError):
-    """The text cannot be read. `place` is None where it is about all of it."""
+    """The text cannot be parsed. `position` is None if the error concerns the whole text."""
 
     def __init__(self, message: str, place: TextPosition | None = None) -> None:
         super().__init__(message if place is None else f"line {place.line}, column {place.column}: {message}")
@@ -45,16 +45,16 @@ class SourceInvalid(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class WorkflowSource:
-    """What was read. `json` is the workflow as a node takes it, `value` the same parsed."""
+    """A parsed source file. `json` is the text to send to a node, and `value` is its parsed form."""
 
     text: str
     json: str
     value: Any
     warnings: tuple[YamlWarning, ...] = ()
-    positions: PositionTree | None = None  # of YAML
+    positions: PositionTree | None = None  # Set only for YAML.
 
     def position_of(self, path: str) -> TextPosition | None:
-        """Where the value stands to which a path such as `nodes[3].data.op` leads, or the deepest one on the way."""
+        """Return the position of a path such as `nodes[3].data.op`, or of its deepest existing ancestor."""
         if self.positions is None:
             return position_of_path(self.text, path)
         tree, found = self.positions, None
@@ -67,17 +67,19 @@ class WorkflowSource:
 
 
 def encoding_of(content: bytes) -> tuple[str, int]:
-    """The Unicode encoding that the beginning of a text tells, and the length of its byte-order mark."""
+    """Detect the Unicode encoding from the first bytes. Return it with the length of the byte-order mark."""
     for mark, name in _BYTE_ORDER_MARKS:
         if content.startswith(mark):
             return name, len(mark)
-    # What people write begins with a character of ASCII: in UTF-16 one of its two bytes is 0.
+    # Source files start with an ASCII character, which has one zero byte in UTF-16.
     return "utf-16-be" if content[:1] == b"\0" else "utf-16-le" if content[1:2] == b"\0" else "utf-8", 0
 
 
 def decode_text(content: bytes) -> str:
-    """Text as programs of every system save it: UTF-8, UTF-16 or UTF-32, with a byte-order mark or without; lines end
-    with \\n. Raises SourceInvalid."""
+    """Decode UTF-8, UTF-16 or UTF-32 text, and normalize its line endings to LF.
+
+    Only UTF-32 needs a byte-order mark. Raises `SourceInvalid`.
+    """
     encoding, mark_length = encoding_of(content)
     content = content[mark_length:]
     try:
@@ -91,9 +93,10 @@ def decode_text(content: bytes) -> str:
 
 
 def read_source(text: str, form: SourceFormat | None = None) -> WorkflowSource:
-    """The value of a text. Without a `form`, what begins as JSON does is JSON. Raises SourceInvalid.
+    """Parse JSON or YAML text. Raises `SourceInvalid`.
 
-    YAML may be JSON as well, as its specification says.
+    Without `form`, text that starts with `{` or `[` is read as JSON. YAML input may also be JSON, as the YAML
+    specification allows.
     """
     begins_as_json = text.lstrip()[:1] in ("{", "[")
     if form == "json" or begins_as_json:
@@ -112,10 +115,8 @@ def read_source(text: str, form: SourceFormat | None = None) -> WorkflowSource:
             raise SourceInvalid("a number of so many digits cannot be read") from None
         except RecursionError:
             raise SourceInvalid("nested too deeply to be read") from None
-    from node.language.loading.yaml_parser import (  # a tenth of the time that a short command takes
-        YamlInvalid,
-        read_yaml,
-    )
+    # Lazy, because this import costs a tenth of a short command's run time.
+    from node.language.loading.yaml_parser import YamlInvalid, read_yaml
 
     try:
         found = read_yaml(text)
@@ -125,7 +126,7 @@ def read_source(text: str, form: SourceFormat | None = None) -> WorkflowSource:
 
 
 def explain_json_error(error: json.JSONDecodeError, text: str) -> str:
-    """Why a text is no JSON, in the words of its parser unless the cause is a usual one."""
+    """Return a friendly message for a common JSON mistake, or else the parser's own message."""
     if text.startswith("```", error.pos):
         return "a code fence (```) stands around it"
     if text.startswith(("//", "/*", "#"), error.pos):
@@ -138,11 +139,11 @@ def explain_json_error(error: json.JSONDecodeError, text: str) -> str:
 
 
 _TRAILING_COMMA: Final = re.compile(r",?\s*[\]}]")
-"""Where parsers of different versions see a comma that nothing follows: at it, or at the bracket."""
+"""Matches a trailing comma error, which Python versions report either at the comma or at the bracket."""
 
 
 class _NonFiniteNumber(ValueError):
-    """NaN, Infinity: Python's parser reads them, and JSON does not have them."""
+    """The text contains NaN or Infinity, which Python's parser accepts but JSON does not allow."""
 
 
 _CONSTANT: Final = re.compile(r'"(?:[^"\\]|\\.)*"|(-?Infinity|NaN)', re.DOTALL)

@@ -1,11 +1,11 @@
-"""The type of a node that names none, from the keys of its data. First match wins; only presence counts."""
+"""Infers the type of an untyped step from the keys that are present in its data. The first match wins."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any, Final
 
-# (keys that must all be there, type), in the original's order.
+# (required keys, step type), in the order of the original Go engine.
 _BEFORE_EXPRESSION: Final = (
     (("value",), "number"),
     (("text",), "text_input"),
@@ -43,7 +43,7 @@ _AFTER_EXPRESSION: Final = (
 
 
 def infer_type(data: Any) -> str:
-    """The inferred type, or "" (which fails when the step runs)."""
+    """Return the inferred step type, or "", which makes the step fail when it runs."""
     if not isinstance(data, dict):
         return ""
     found = _first_match(data, _BEFORE_EXPRESSION)

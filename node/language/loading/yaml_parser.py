@@ -1,12 +1,11 @@
-"""YAML into JSON, by the rules of YAML 1.2's core schema: what a plain word means, it means in JSON.
+"""Converts YAML to JSON with the YAML 1.2 core schema, in which plain scalars mean the same as in JSON.
 
-`no`, `on`, `12:30:00`, `2026-01-01` and `1_000` are texts, `010` is ten, `1e3` a number. Beside the core schema there
-is the one thing that people use everywhere: `<<: *defaults` takes over the entries of other mappings. What JSON cannot
-say, or what two readers understand in two ways, is refused with its place: a key that is given twice, `.nan`, tags of
-one's own, several documents.
+`no`, `on`, `12:30:00`, `2026-01-01` and `1_000` are strings, `010` is ten, and `1e3` is a number. The only extension is
+the widely used merge key, `<<: *defaults`. Input that JSON cannot express, or that parsers disagree on, is rejected
+with its position: duplicate keys, `.nan`, custom tags and multiple documents.
 
-Built from the parser's events, without recursion. Aliases share what they stand for, and what they would add to the
-JSON is counted before: a few lines cannot become gigabytes.
+The result is built from parser events, without recursion. Aliases share the anchored value, and their expanded size is
+counted in advance, so a few lines cannot expand to gigabytes.
 """
 
 from __future__ import annotations
@@ -24,10 +23,10 @@ from msgspec import json as msgspec_json
 
 from node.language.loading.json_positions import TextPosition
 
-yaml_chars_max: Final = 2 * 1024 * 1024  # seconds of work; more than that is for JSON
-json_bytes_max: Final = 10 * 1024 * 1024  # of what it becomes, aliases written out; a node takes no more
+yaml_chars_max: Final = 2 * 1024 * 1024  # This takes seconds to parse. Larger files must use JSON.
+json_bytes_max: Final = 10 * 1024 * 1024  # With aliases expanded. A node accepts no more.
 depth_max: Final = 100
-digits_max: Final = 3000  # Python writes no number that is much longer
+digits_max: Final = 3000  # Python cannot format much longer integers.
 warnings_max: Final = 20
 
 # libyaml is 20 times as fast; a build of PyYAML may lack it.
@@ -50,7 +49,7 @@ _QUOTES: Final = "put it in quotes if it is a text"
 
 
 class YamlInvalid(ValueError):
-    """The text is no YAML, or says what JSON cannot say."""
+    """The text is not valid YAML, or cannot be expressed as JSON."""
 
     def __init__(self, message: str, position: TextPosition) -> None:
         super().__init__(message)
@@ -60,7 +59,7 @@ class YamlInvalid(ValueError):
 
 @dataclass(slots=True)
 class PositionTree:
-    """Where a value stands, and the values in it."""
+    """The source position of a value and of the values nested in it."""
 
     position: TextPosition
     children: dict[str | int, PositionTree] = field(default_factory=dict)
@@ -68,7 +67,7 @@ class PositionTree:
 
 @dataclass(frozen=True, slots=True)
 class YamlWarning:
-    """What may mean something else to the one who wrote it."""
+    """A warning about YAML that may not mean what its author intended."""
 
     path: str
     message: str
@@ -77,7 +76,7 @@ class YamlWarning:
 
 @dataclass(frozen=True, slots=True)
 class ParsedYaml:
-    """What a text says."""
+    """A YAML document converted to JSON, with source positions and warnings."""
 
     json: str
     positions: PositionTree
@@ -85,7 +84,7 @@ class ParsedYaml:
 
 
 def read_yaml(text: str) -> ParsedYaml:
-    """The JSON that one document of YAML means. Raises YamlInvalid for the first thing that is wrong."""
+    """Convert one YAML document to JSON. Raises `YamlInvalid` at the first error."""
     invalid = _INVALID_CHARACTER.search(text)
     if invalid is not None:
         line_start = text.rfind("\n", 0, invalid.start()) + 1
@@ -113,42 +112,41 @@ def _events(text: str) -> Iterator[yaml.Event]:
 
 @dataclass(frozen=True, slots=True)
 class _Node:
-    """A value that is complete."""
+    """A fully parsed value."""
 
     value: Any
     positions: PositionTree
-    size: int  # of its JSON, about
+    size: int  # The approximate size of its JSON.
     depth: int
 
 
 @dataclass(slots=True)
 class _OpenCollection:
-    """A mapping or a sequence whose end has not come."""
+    """A mapping or sequence that is still being parsed."""
 
     value: dict[str, Any] | list[Any]
     positions: PositionTree
     anchor: str | None
     size_before: int
     depth: int = 0
-    key: str | None = None  # whose value comes next
+    key: str | None = None  # The key whose value comes next.
     is_merge: bool = False
     key_lines: dict[str, int] = field(default_factory=dict)
     merged: list[_Node] = field(default_factory=list)
 
 
 class _Reader:
-    """Owner of everything that is open while the events of one document come in."""
+    """Builds the value of one document from parser events."""
 
     def __init__(self, text: str) -> None:
         self.root: _Node | None = None
         self.warnings: list[YamlWarning] = []
         self._text = text
         self._open: list[_OpenCollection] = []
-        self._anchors: dict[str, _Node | None] = {}  # None: its end has not come
+        self._anchors: dict[str, _Node | None] = {}  # None while the value is being parsed.
         self._size = 0
 
     def handle_event(self, event: yaml.Event) -> None:
-        """The next event."""
         mark = event.start_mark
         assert mark is not None
         position = TextPosition(mark.line + 1, mark.column + 1)
@@ -164,7 +162,7 @@ class _Reader:
             case yaml.DocumentStartEvent() if self.root is not None:
                 raise YamlInvalid("a second document begins here, and a file has one", position)
 
-    # --- single values --------------------------------------------------------------------------------------
+    # --- Scalars --------------------------------------------------------------------------------------------
 
     def _scalar(self, event: yaml.ScalarEvent, position: TextPosition) -> None:
         text: str = event.value
@@ -186,7 +184,7 @@ class _Reader:
         self._add(node, position)
 
     def _resolved(self, text: str, position: TextPosition) -> Any:
-        """A plain word by the core schema; a number as its JSON text."""
+        """Resolve a plain scalar with the core schema. A number is returned as raw JSON text."""
         if text in _NULLS:
             return None
         if text in _BOOLEANS:
@@ -268,7 +266,7 @@ class _Reader:
         mapping.is_merge = is_plain and text == _MERGE
 
     def _add(self, node: _Node, position: TextPosition) -> None:
-        """Where it belongs: a complete value ends an entry or an item."""
+        """Add a complete value to the innermost open collection, or make it the root."""
         if not self._open:
             self.root = node
             return
@@ -285,7 +283,7 @@ class _Reader:
         parent.value[key] = node.value
         parent.positions.children[key] = node.positions
 
-    # --- limits, and what is told ---------------------------------------------------------------------------
+    # --- Limits and warnings --------------------------------------------------------------------------------
 
     def _grow(self, size: int, position: TextPosition) -> None:
         self._size += size
@@ -302,7 +300,7 @@ class _Reader:
             self.warnings.append(YamlWarning(self._path(), message, position))
 
     def _path(self) -> str:
-        """Of the value that comes next: `nodes[3].data.op`."""
+        """Return the path of the next value, such as `nodes[3].data.op`."""
         parts = [
             f"[{len(level.value)}]" if isinstance(level.value, list) else f".{level.key}"
             for level in self._open
@@ -315,7 +313,7 @@ def _format_tag(tag: str | None) -> str:
 
 
 def _mappings_in(node: _Node, position: TextPosition) -> list[_Node]:
-    """What `<<` takes over: a mapping, or several in the order of their weight."""
+    """Return the mappings that `<<` merges, in order of precedence."""
     if isinstance(node.value, dict):
         return [node]
     items = node.value if isinstance(node.value, list) else [None]
@@ -329,7 +327,7 @@ _BEGINS_WITH_TEMPLATE: Final = re.compile(r"\s*(?:- +)*(?:[^\s:]+: +)?\{\{")
 
 
 def _explain_error(error: yaml.MarkedYAMLError, text: str, position: TextPosition) -> str:
-    """What is wrong, for people who do not know the parser's words."""
+    """Rephrase a parser error for users who do not know YAML terminology."""
     before, line = ["", *itertools.islice(io.StringIO(text), max(0, position.line - 2), position.line)][-2:]
     character = line[position.column - 1 : position.column]
     problem, context = str(error.problem or ""), str(error.context or "")

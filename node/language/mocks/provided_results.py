@@ -1,7 +1,7 @@
-"""What the engine knows of trials: step types that only their definitions have, and values beside the inputs.
+"""The engine's support for test runs: synthetic step types, and step results provided with the inputs.
 
-A value that a step is given travels as an input of the execution under a name that begins with PREFIX: so it is
-sealed and kept as inputs are, and stands in no definition. Steps do not see those among `inputs`.
+A provided value is passed as an execution input whose name starts with `PREFIX`. It is therefore encrypted and stored
+like any input, and never appears in a definition. Steps do not see these values in `inputs`.
 """
 
 from __future__ import annotations
@@ -16,34 +16,38 @@ from node.language.v2.steps.control import caught_error, wait_for_each
 from node.language.values import Value
 
 TEST_RUN_KEY: Final = "_trial"
-"""The key of a definition that makes it a trial's: `{"step", "workflow"}`, the latter as it was drawn."""
+"""The definition key that identifies a test run. It holds `{"step", "workflow"}`, with the original workflow."""
 ON_SAMPLE: Final = "on_sample"
-"""Beside these, of a trial on a sample (`sampling.py`)."""
+"""An extra key in that object, which identifies a test run on a sample
+(node/features/editor/test_runs/planning/sample_definition.py).
+"""
 PREFIX: Final = "$given:"
 GIVEN: Final = "$given"
-"""Gives a value that was pinned, or computed before the trial began."""
+"""The step type that returns a value which was pinned, or computed before the test run started."""
 REUSED: Final = "$kept"
-"""Gives the result that the step had in an execution."""
+"""The step type that returns the step's result from an earlier execution."""
 PICK: Final = "$pick"
-"""In the place of a loop around the step: gives an array of the one item. That is given, or picked as by the data of
-a `for_each`."""
+"""The step type that replaces an enclosing loop and returns an array with the selected item.
+
+The item is either provided, or selected by evaluating the data of a `for_each`.
+"""
 STATE: Final = "$state"
-"""Among the given values: the shared state at the beginning."""
+"""The name of the provided value that holds the initial shared state."""
 INDEXES: Final = "$indexes"
-"""Among the given values: which items the loops around the step stand at, outermost first."""
+"""The name of the provided value that holds the item index of each enclosing loop, outermost first."""
 
 _STATE_FIELDS: Final = ("variables", "accumulator", "counter", "context_vars")
 
 
 def extract_provided_values(state: RunState, inputs: Mapping[str, Value] | None) -> dict[str, Value]:
-    """The inputs without the given values, which `state` gets."""
+    """Move the provided values into `state`, and return the remaining inputs."""
     inputs = inputs or {}
     state.given = {name[len(PREFIX) :]: value for name, value in inputs.items() if name.startswith(PREFIX)}
     return {name: value for name, value in inputs.items() if not name.startswith(PREFIX)}
 
 
 def snapshot_shared_state(state: RunState) -> dict[str, Value]:
-    """What steps have made of the shared state, to be given as STATE."""
+    """Return the changes that steps made to the shared state, in the form that `STATE` holds."""
     inputs = state.inputs
     constants = {
         name: value
@@ -55,7 +59,10 @@ def snapshot_shared_state(state: RunState) -> dict[str, Value]:
 
 
 def apply_provided_state(state: RunState, *, is_fresh: bool) -> None:
-    """Before the steps of a task run. `is_fresh`: no step before has handed on the shared state."""
+    """Apply the provided shared state and loop indexes before the steps of a task run.
+
+    `is_fresh` means that no earlier step has passed on the shared state.
+    """
     shared = state.given.get(STATE)
     if is_fresh and shared is not None:
         for name in _STATE_FIELDS:
@@ -73,7 +80,11 @@ def apply_provided_state(state: RunState, *, is_fresh: bool) -> None:
 
 
 def _run_given(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """With `fails`, a value that is the step's failure fails it again: so its error port and its guards take that."""
+    """Return the step's provided value.
+
+    If `fails` is set and the value is this step's own failure, raise it again, so that the step's error port and guards
+    handle it.
+    """
     if step.id not in state.given:
         raise StepFailed(f"the trial has no value for {step.id!r}", code="values_missing", retryable=False)
     value = state.given[step.id]
@@ -97,7 +108,7 @@ def _run_pick(step: Step, inputs: Sequence[Value], state: RunState, services: Se
 
 
 def missing_item_message(index: int, count: int) -> str:
-    """Of a loop with so many items."""
+    """Return the error message for an index that is out of range in a loop with `count` items."""
     return f"the loop has no item {index}: " + (
         f"they count from 0 to {count - 1}" if count else "it has none"
     )

@@ -1,7 +1,7 @@
-"""The steps of a trial on a sample that stand for others: they fill in their fields, and give what the sample has.
+"""Mock steps for test runs on a sample. They evaluate their fields and return the sample's result.
 
-Their data is `{"type", "fields"}` of the step that they stand for. Where that waits, its own function makes the
-result, of what the sample says has come. Nothing here waits, or uses a service but the clock.
+A mock's data is the `{"type", "fields"}` of the step that it replaces. If that step would wait, its real function
+builds the result from the event that the sample describes. Mocks never wait, and use no service except the clock.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ from node.language.values import Value
 
 SAMPLED: Final = "$sampled"
 SAMPLED_APPROVAL: Final = "$asked"
-"""Stands for an approval: it is a loop over the reminders that the sample has."""
+"""The mock step type for an approval. It loops over the reminders that the sample specifies."""
 SAMPLE: Final = "$sample"
-"""Among the given values: the sample, without its inputs."""
+"""The name of the provided value that holds the sample, without its inputs."""
 TASK_POSITION: Final = "$place"
-"""Among the given values, of each task: the numbers of the rounds around it, and which try it is."""
+"""The name of the provided value that holds a task's loop iteration numbers and attempt number."""
 MISSING: Final = "sample_missing"
 ENDS_TEST_RUN: Final = "$sample_missing"
-"""The type of the error MISSING: it ends the execution, whatever would take or repeat another failure."""
+"""The type of the `MISSING` error. It ends the execution regardless of error handlers and retries."""
 
 EACH, ATTEMPTS, ERROR, TIMEOUT, VALUE, REMINDERS = (
     "$each", "$attempts", "$error", "$timeout", "$value", "$reminders",
 )  # fmt: skip
 SAMPLE_ID: Final = "0" * 26
 DELAY_TYPES: Final = frozenset({"delay", "rate_limiter", "throttle"})
-"""They only take time, and need no entry."""
+"""Step types that only delay the workflow and need no entry in the sample."""
 
 _WAITS: Final = {
     "delay": (control.wait_delay, control.run_delay),
@@ -54,12 +54,12 @@ _NO_ENTRY: Final = object()
 
 
 def sample_link(name: str, *_: Any) -> str:
-    """In the place of `link(…)`: an address that leads nowhere."""
+    """Return a placeholder URL for `link(…)` that does not resolve."""
     return f"https://example.invalid/v1/links/{SAMPLE_ID}/{quote(name, errors='replace')}/sample"
 
 
 def without_effects(services: Services, sample: Mapping[str, Value]) -> Services:
-    """What the steps of such a trial are lent: no network, no tables and no secrets, and the time of the sample."""
+    """Return services that use the sample's time and have no network, analytics tables or secrets."""
     now = sample.get("now")
     return replace(
         services,
@@ -72,17 +72,17 @@ def without_effects(services: Services, sample: Mapping[str, Value]) -> Services
 
 
 def has_key(entry: Value, key: str) -> bool:
-    """Is it an object with this key?"""
+    """Return whether the entry is an object with this key."""
     return type(entry) is dict and key in entry
 
 
 def without_reminders(entry: Value) -> Value:
-    """What an entry of an approval has beside its reminders."""
+    """Return an approval's entry without its `$reminders` key."""
     return {name: each for name, each in entry.items() if name != REMINDERS} if type(entry) is dict else entry
 
 
 def _original_step(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Step:
-    """With its templates filled in and checked, as it would begin."""
+    """Return the step that the mock replaces, with its templates evaluated and its fields validated."""
     data, kind = step.data or {}, str((step.raw or {}).get("type"))
     if isinstance(data, StepData) and data.template is not None:
         try:
@@ -100,7 +100,7 @@ def _is_built_in(step: Step) -> bool:
 
 
 def _current_entry(step: Step, state: RunState) -> tuple[Value, bool]:
-    """(that of this round and this attempt, whether one for a further attempt follows)."""
+    """Return the entry for this iteration and attempt, and whether there is one for a later attempt."""
     path, attempt = state.given.get(TASK_POSITION, ((), 1))
     entry = state.given.get(SAMPLE, {}).get("results", {}).get(step.id, _NO_ENTRY)
     place = f"results.{step.id}"
@@ -134,10 +134,10 @@ def _missing_entry_error(step: Step, what: str) -> StepFailed:
 def _run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
     real = _original_step(step, inputs, state, services)
     waits = _WAITS.get(real.type) if _is_built_in(step) else None
-    if waits is not None and not isinstance(step.data, StepData):  # level 1 has only the delay
+    if waits is not None and not isinstance(step.data, StepData):  # in language version 1, only `delay` waits
         waits = LEVEL1["delay"].wait, LEVEL1["delay"].run  # type: ignore[assignment]
     if waits is not None:
-        waits[0](real, inputs, state, services)  # for what it refuses
+        waits[0](real, inputs, state, services)  # called only for its validation
     entry, is_retried = _current_entry(step, state)
     if entry is _NO_ENTRY and not (waits and real.type in DELAY_TYPES):
         raise _missing_entry_error(step, f"that it has come to; add results.{step.id}")
@@ -157,7 +157,7 @@ def _run(step: Step, inputs: Sequence[Value], state: RunState, services: Service
 
 
 def _resume_value(real: Step, value: Value) -> Value:
-    """As a coordinator ends the wait of this step."""
+    """Return the value with which a coordinator would resume this waiting step."""
     data = real.data or {}
     match real.type:
         case "wait_signal":
@@ -175,7 +175,7 @@ def _resume_value(real: Step, value: Value) -> Value:
 
 
 def _remind(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend | None:
-    """A reminder that fails does not fail its question."""
+    """Run the reminder body once for each reminder. A failed reminder does not fail the approval."""
     entry, _ = _current_entry(step, state)
     count = int(entry[REMINDERS]) if has_key(entry, REMINDERS) else 0
     if not count:
@@ -186,7 +186,7 @@ def _remind(step: Step, inputs: Sequence[Value], state: RunState, services: Serv
 
 
 def example_reminder(step_id: str, data: Mapping[str, Any], index: int) -> dict[str, Value]:
-    """An example of what the steps behind the port `remind` of an approval with this data get."""
+    """Return an example of the input that steps receive from an approval's `remind` port."""
     approvers = data.get("approvers")
     return {
         "kind": "reminded",

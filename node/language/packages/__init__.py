@@ -1,1 +1,5 @@
-"""Step packages as the language knows them: by what they say of themselves (`described.py`), never by their code."""
+"""Language support for step packages, based only on their descriptions and never on their code.
+
+Start with `descriptions.py`. `pins.py` selects the package versions of a workflow, and `steps.py` turns a package's
+steps into step types.
+"""

@@ -1,7 +1,12 @@
-"""What one version of a package has in it. It is read once, when the package is added, and belongs to the cluster.
+"""Describes the contents of one package version.
 
-Each `schema` is the JSON Schema of an object. Of its properties `x-secret` marks a Secret, `x-code` Code, `x-file`
-bytes, `x-input` what an edge may bring instead, and `x-connection` names the type of the field `connection`.
+The description is read once, when the package is added, and is stored in the cluster. Each `schema` is the JSON Schema
+of an object, whose properties may have these keywords:
+- `x-secret`: a `Secret`.
+- `x-code`: `Code`.
+- `x-file`: bytes.
+- `x-input`: an incoming edge may supply the value instead.
+- `x-connection`: the connection type of the `connection` field.
 """
 
 from __future__ import annotations
@@ -19,9 +24,9 @@ class StepTypeDescription(Struct, frozen=True, kw_only=True):
     does: str = ""
     effect: Literal["pure", "read", "write"] = "write"
     repeatable: bool = False
-    connection: str = ""  # the type that it takes; "": none
-    schema: Schema = {}  # of its `data`
-    result: Schema = {}  # {}: anything
+    connection: str = ""  # The required connection type, or "".
+    schema: Schema = {}  # The schema of its `data`.
+    result: Schema = {}  # {} allows any result.
     returns: str = ""
     inputs: Literal["none", "first", "all"] = "none"
     input_field: str = ""
@@ -41,12 +46,12 @@ class TriggerTypeDescription(Struct, frozen=True, kw_only=True):
     does: str = ""
     connection: str = ""
     schema: Schema = {}
-    has_positions: bool = False  # else its server delivers again what is not acknowledged
+    has_positions: bool = False  # If false, the server redelivers unacknowledged messages.
     has_partitions: bool = False
 
 
 class PackageDescription(Struct, frozen=True, kw_only=True):
-    """`name` is normalised as package indexes do it."""
+    """The description of one package version. `name` is normalized as in package indexes."""
 
     name: str
     version: str
@@ -57,5 +62,5 @@ class PackageDescription(Struct, frozen=True, kw_only=True):
 
     @property
     def pin(self) -> str:
-        """What names this version everywhere."""
+        """Return `name==version`, which identifies this version everywhere."""
         return f"{self.name}=={self.version}"

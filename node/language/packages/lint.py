@@ -1,4 +1,4 @@
-"""Warnings that the annotations of steps in Python give rise to."""
+"""Validation warnings that are based on the type annotations of Python steps."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from node.language.v2.expressions.grammar import references_in
 
 _FOLLOWING_FIELD: Final = re.compile(r"\s*(?:\]\s*)?\??\.\s*([A-Za-z_]\w*+)(?!\s*\()")
 _ALWAYS_ALLOWED_FIELDS: Final = frozenset({"error", "failed_step", "length"})
-"""A step that has failed has its failure for a result."""
+"""Fields that any result may have. A failed step has an error value as its result."""
 
 
 def mistyped_fields(definition: Definition) -> Iterator[ValidationIssue]:
-    """Of steps of --load, whose functions get them all the same. Those of packages are refused."""
+    """Warn about mistyped fields of `--load` steps, which still receive them. For package steps they are errors."""
     for step in definition.steps:
         name, parameters = definition.parameters_of(step) or ("", None)
         if parameters is None or definition.package_of(step):
@@ -28,7 +28,7 @@ def mistyped_fields(definition: Definition) -> Iterator[ValidationIssue]:
 
 
 def unknown_results(definition: Definition) -> Iterator[ValidationIssue]:
-    """`node.ID.FIELD` where the type of that step's result has no such field."""
+    """Warn about `node.ID.FIELD` if that step's result type has no such field."""
     results = {
         step.id: own[1].result["properties"]
         for step in definition.steps

@@ -1,8 +1,8 @@
-"""`packages` beside `nodes`: the versions that a workflow runs with, as `{"thaiyyal-postgres": "1.0.0"}`.
+"""Handles the top-level `packages` key, which pins versions as in `{"thaiyyal-postgres": "1.0.0"}`.
 
-The loader writes those of its steps at the very beginning of the canonical definition, behind a space that no other
-canonical definition has there. So they are part of the hash, are read without parsing the rest, and differ from a key
-of this name that an editor has left in a payload.
+The loader writes the pins at the very start of the canonical definition, after a space that no other canonical
+definition has there. The pins are therefore part of the hash, can be read without parsing the rest, and can be
+distinguished from editor data under the same key.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from node.language.v2.step_types import SHAPES
 from node.language.versions.fingerprint import parse_definition_json
 
 Packages = Mapping[str, PackageDescription]
-"""By pin; of one name the newest version comes first."""
+"""Package descriptions by pin. The newest version of each package comes first."""
 NO_PACKAGES: Final[Packages] = MappingProxyType({})
 
 KEY: Final = "packages"
@@ -35,13 +35,13 @@ _BUILT_IN: Final = frozenset({"", *LEVEL1, *SHAPES, *TEST_RUN_TYPES})
 
 
 def pins_in(definition: bytes) -> tuple[str, ...]:
-    """Those of a canonical definition, as `name==version`."""
+    """Return the pins of a canonical definition, as `name==version`."""
     found = _PINNED.match(definition)
     return tuple(map("==".join, _PAIR.findall(found[1].decode()))) if found else ()
 
 
 def with_pins(canonical: bytes, pins: tuple[str, ...]) -> bytes:
-    """The definition with just these. Without any, its key `packages` stays, and means nothing."""
+    """Return the definition with exactly these pins. With none, its `packages` key remains but has no effect."""
     if pins_in(canonical) == pins:
         return canonical
     if not pins:
@@ -51,16 +51,18 @@ def with_pins(canonical: bytes, pins: tuple[str, ...]) -> bytes:
 
 
 def versions_of(pins: Iterable[str]) -> dict[str, str]:
-    """As a workflow writes them."""
+    """Convert pins to the `{name: version}` form of a workflow."""
     return {name: version for name, _, version in (pin.partition("==") for pin in pins)}
 
 
 def select_packages(
     tree: Mapping[str, Any], packages: Packages, loaded: Collection[str]
 ) -> list[PackageDescription]:
-    """Those whose steps a parsed payload uses: in the versions that it names, else in the newest that has its steps.
+    """Return the packages whose steps a parsed payload uses.
 
-    A type that is `loaded` stays the module's, unless its package is named or needed anyway. Raises LoadError."""
+    Each has the version that the payload names, or else the newest one that has all its steps. A step type in `loaded`
+    stays with its module, unless its package is named or needed anyway. Raises `LoadError`.
+    """
     used, declared = custom_step_types_in(tree), tree.get(KEY)
     named = (
         {_normalize_name(name): (name, each) for name, each in declared.items()}
@@ -87,8 +89,11 @@ def select_packages(
 
 
 def usable_packages_in(tree: Mapping[str, Any], packages: Packages) -> tuple[Packages, dict[str, Any]]:
-    """For who goes on without what is not installed: (the packages of which the payload names no other version than
-    there is, what its key `packages` has of them)."""
+    """Return the usable packages, and the entries of the payload's `packages` key that are installed.
+
+    A package is usable unless the payload names a version of it that is not installed. This is for callers that
+    continue without missing packages.
+    """
     declared = tree.get(KEY)
     named = (
         {_normalize_name(name): each for name, each in declared.items()} if isinstance(declared, dict) else {}
@@ -100,7 +105,7 @@ def usable_packages_in(tree: Mapping[str, Any], packages: Packages) -> tuple[Pac
 
 
 def declared_pins_in(definition: bytes) -> list[str]:
-    """The pins that its key `packages` has the look of, whether or not they count."""
+    """Return the entries of the `packages` key that look like pins, whether or not they take effect."""
     declared = parse_definition_json(definition).get(KEY)
     return [
         f"{_normalize_name(name[:200])}=={version}"
@@ -110,7 +115,7 @@ def declared_pins_in(definition: bytes) -> list[str]:
 
 
 def custom_step_types_in(tree: Mapping[str, Any]) -> set[str]:
-    """The step types of a parsed payload that are not built in. It need not be valid."""
+    """Return the step types in a parsed payload that are not built in. The payload may be invalid."""
     names = set()
     for nodes in _values_for_key(tree, "nodes", list):
         for node in nodes:
@@ -120,17 +125,17 @@ def custom_step_types_in(tree: Mapping[str, Any]) -> set[str]:
 
 
 def step_names(packages: Packages) -> Iterable[str]:
-    """Of all versions."""
+    """Yield the step type names of all package versions."""
     return (name for package in packages.values() for name in package.steps)
 
 
 def package_step_hint(step_type: str) -> str:
-    """The end of a sentence about an unknown type, if it has the look of a package's."""
+    """Return a message suffix for an unknown step type that looks like a package's, or ""."""
     return PACKAGE_STEP_HINT if "." in step_type else ""
 
 
 def missing_package_message(pin: str) -> str:
-    """For whoever needs a version that has gone, or has never come."""
+    """Return the error message for a package version that is not installed."""
     return f"the cluster has no package {pin}; an admin adds it with `thaiyyal-node packages add {pin}`"
 
 
@@ -162,7 +167,7 @@ def _load_error(path: str, text: str) -> LoadError:
 
 
 def _values_for_key(tree: Any, key: str, kind: type) -> list[Any]:
-    """Level 1 reads keys in any letter case."""
+    """Return all values of a type under a key. The match is case-insensitive, as in language version 1."""
     pairs = pairs_of(tree) if isinstance(tree, dict) else ()
     return [value for name, value in pairs if type(value) is kind and fold_key(name) == key]
 
@@ -176,7 +181,7 @@ def _members(pairs: Iterable[tuple[str, Any]]) -> str:
 
 
 def _text(value: Any) -> str:
-    """With the numbers and the repeated keys that it was written with."""
+    """Serialize JSON, and preserve the source text of numbers and any duplicate keys."""
     if type(value) is NumberText:
         return value
     if type(value) is list:

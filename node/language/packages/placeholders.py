@@ -1,4 +1,4 @@
-"""Stand-ins for packages that are gone, with which the definition of an ended execution can still be read."""
+"""Placeholders for removed packages, so that the definition of a finished execution can still be loaded."""
 
 from __future__ import annotations
 
@@ -11,9 +11,13 @@ from node.language.versions.fingerprint import parse_definition_json
 
 
 def placeholder_packages_for(definition: bytes, control: ControlPlan) -> Packages:
-    """Their steps take any fields, and count as bringing values in. A text that is no template was Code."""
+    """Build a placeholder for each package that the plan uses.
+
+    Its steps accept any fields and have the `read` effect. A string that is not a valid template is assumed to be
+    `Code`.
+    """
     tree = parse_definition_json(definition)
-    nodes = tree["nodes"] if control.level > 1 else ()  # level 1 has neither tasks nor templates
+    nodes = tree["nodes"] if control.level > 1 else ()  # Version 1 has neither `task` steps nor templates.
     data_of = {node["id"]: node.get("data") or {} for node in nodes}
     steps: dict[str, dict[str, StepTypeDescription]] = {pin: {} for pin in control.packages}
     for segment in control.segments:

@@ -1,6 +1,7 @@
-"""Values against the schemas that annotations become (thaiyyal/contract/hints.py); no other keywords are read.
+"""Validates values against the schemas that thaiyyal/contract/type_hints.py generates from type annotations.
 
-A problem names the kind of a value and never the value, which may be secret or marked.
+Other JSON Schema keywords are ignored. A message names the type of a value but never the value, which may be secret or
+classified.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from node.language.definition import ValidationIssue
 from node.language.packages.descriptions import Schema
 from node.language.values import Bytes, Int64, JsonNumber, MapSlice, NilSlice, SliceMap, StringSlice
 
-problems_max: Final = 20  # of one object
+problems_max: Final = 20  # Per validated object.
 
 _KINDS: Final[Mapping[type, str]] = {
     str: "string",
@@ -51,14 +52,14 @@ _BOUNDS: Final = (
 def validate_against_schema(
     schema: Schema, given: Any, path: str = "", *, templates: bool = False
 ) -> list[ValidationIssue]:
-    """What is missing, misspelt or mistyped. With `templates` a text that has one passes: it is not filled in yet."""
+    """Return the missing, unknown and mistyped fields. With `templates`, unrendered templates are accepted."""
     found: list[ValidationIssue] = []
     _check(schema, given, path, templates, found)
     return found[:problems_max]
 
 
 def unknown_name_hint(wrong: str, known: Iterable[str]) -> str:
-    """The end of a sentence about a name that is not among these."""
+    """Return a message suffix for an unknown name: the closest match, or a list of the known names."""
     names = list(islice(known, 200))
     if suggestions := get_close_matches(wrong[:200], names, n=1):
         return f"; did you mean {suggestions[0]!r}?"

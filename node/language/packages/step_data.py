@@ -1,7 +1,8 @@
-"""What a workflow may write into the data of a step whose function has a schema.
+"""Validates the data of a step whose function has a schema.
 
-Code, and the name of a connection, are fixed: nothing that an execution is given can change them. Code goes to the
-function as it stands, braces too; what looks like a template in it is refused, since its author expects a value.
+Code fields and connection names are fixed, so no input of an execution can change them. Code is passed to the function
+verbatim, including braces. Text in it that looks like a template is rejected, because its author expects it to be
+replaced.
 """
 
 from __future__ import annotations
@@ -28,7 +29,10 @@ _FOREIGN_TEMPLATE_TAG: Final = re.compile(r"\{\{\s+(?:end|else)\s+\}\}")
 
 
 def validate_step_arguments(step_type: StepType, given: Any, path: str, level: int) -> list[ValidationIssue]:
-    """Why a step is refused. For one of --load what is merely misspelt or mistyped is a warning (findings.py)."""
+    """Return the problems that make a step invalid.
+
+    For a step from `--load`, misspelled or mistyped fields are only warnings (`lint.py`).
+    """
     parameters = step_type.parameters
     if parameters is None or not parameters.schema:
         return []
@@ -54,12 +58,12 @@ def validate_step_arguments(step_type: StepType, given: Any, path: str, level: i
 
 
 def looks_like_template(text: str) -> bool:
-    """Such a text is refused as Code."""
+    """Return whether the text seems to contain a template, and so is rejected in a `Code` field."""
     return _TEMPLATE.search(_FOREIGN_TEMPLATE_TAG.sub("", text)) is not None
 
 
 def without_editor_fields(schema: Schema, data: Mapping[str, Any]) -> dict[str, Any]:
-    """Without the fields that are for people and editors."""
+    """Return the data without `label` and underscore-prefixed fields, unless the schema declares them."""
     known = schema.get("properties", ())
     return {
         name: value for name, value in data.items() if name in known or (name != "label" and name[:1] != "_")
@@ -67,12 +71,12 @@ def without_editor_fields(schema: Schema, data: Mapping[str, Any]) -> dict[str, 
 
 
 def code_fields(schema: Schema) -> tuple[str, ...]:
-    """Those that are Code, or have some inside."""
+    """Return the names of the fields that are or contain `Code`."""
     return tuple(name for name, each in schema.get("properties", {}).items() if has_flag(each, "x-code"))
 
 
 def schema_with_code(step_type: StepType, written_as: str) -> Schema | None:
-    """Of the data of a step, if there is Code in it. `written_as`: its `type`, which may be `task`."""
+    """Return the schema of a step's data if it has `Code` fields. `written_as` is its `type`, which may be `task`."""
     parameters = step_type.parameters
     if parameters is None or not parameters.code:
         return None
@@ -80,7 +84,7 @@ def schema_with_code(step_type: StepType, written_as: str) -> Schema | None:
 
 
 def with_code_quoted(schema: Schema, value: Any) -> Any:
-    """As a template that leaves the Code in it as it is."""
+    """Escape the braces in `Code` fields, so that template rendering leaves them unchanged."""
     if type(value) is str:
         return value.replace("{{", '{{ "{{" }}') if schema.get("x-code") else value
     if isinstance(value, list):
@@ -91,7 +95,7 @@ def with_code_quoted(schema: Schema, value: Any) -> Any:
 
 
 def _subschema(schema: Schema, name: str | None) -> Schema:
-    """Of a member, or of the elements of an array."""
+    """Return the schema of the member `name`, or of the array elements if `name` is None."""
     if schema.get("x-code"):
         return schema
     found = schema.get("items" if name is None else "additionalProperties")

@@ -1,4 +1,4 @@
-"""The steps of a package as step types of the language. They run by `Services.call_package`."""
+"""Turns the steps of a package into step types of the language, which run through `Services.call_package`."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from node.language.values import Value
 
 
 def step_types_of(package: PackageDescription) -> dict[str, StepType]:
-    """By name."""
+    """Return the package's step types by name."""
     return {name: step_type_of(package.pin, name, each) for name, each in package.steps.items()}
 
 
 def step_type_of(pin: str, name: str, described: StepTypeDescription) -> StepType:
-    """Without a pin it stands for one of --load."""
+    """Build a step type from its description. With an empty pin, it represents a step from `--load`."""
 
     async def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
         if services.call_package is None:
@@ -26,7 +26,7 @@ def step_type_of(pin: str, name: str, described: StepTypeDescription) -> StepTyp
         if inputs and described.input_field:
             edge_input = list(inputs) if described.input_field == "inputs" else inputs[0]
             _check(name, described, {**(step.data or {}), described.input_field: edge_input})
-        elif type(step.data) is dict:  # else it is the `Data` that the loader has checked
+        elif type(step.data) is dict:  # Otherwise it is `StepData`, which the loader has validated.
             _check(name, described, step.data)
         return await services.call_package(step, inputs)
 

@@ -1,7 +1,7 @@
-"""`policy.labels`, `region` and `prefer` beside `nodes`: on which nodes all steps of a workflow run.
+"""Applies the workflow-level `policy.labels`, `region` and `prefer`, which select nodes for all steps.
 
-Nodes with labels may have other Python modules than whoever plans the workflow, and both make its plan. So the segments
-of such a workflow do not depend on the modules: they are cut as if each Python step wrote.
+A labeled node may have different Python modules than the node that plans the workflow, and both compile the plan. The
+segments of such a workflow therefore must not depend on the modules, so every Python step is treated as a write.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
 
 
 def read_declared_labels(tree: Mapping[str, Any]) -> dict[str, str]:
-    """What a parsed payload has in that place, if it has the form of labels."""
+    """Return the `policy.labels` of a parsed payload, or {} if they are missing or invalid."""
     policy = tree.get("policy")
     try:
         return parse_labels(policy.get("labels")) if isinstance(policy, dict) else {}
@@ -34,19 +34,22 @@ def read_declared_labels(tree: Mapping[str, Any]) -> dict[str, str]:
 
 
 def effective_labels(tree: Mapping[str, Any]) -> dict[str, str]:
-    """Those that count. A payload without `language` may be the original's, which passes over any `policy`. Level 1
-    passes over all of it but `labels`, so a `region` there may be somebody's own note."""
+    """Return the workflow-level labels that take effect.
+
+    A payload without `language` has none: it may be written for the original Go engine, which ignores `policy`.
+    Language version 1 reads only `labels`, so a `region` there may be the author's own note.
+    """
     if tree.get("language") is None:
         return {}
     labels, policy = read_declared_labels(tree), tree.get("policy")
     if str(tree["language"]) == "2" and isinstance(policy, dict):
-        with suppress(PolicyInvalid):  # the loader says it
+        with suppress(PolicyInvalid):  # The loader reports it.
             labels |= parse_placement(policy)
     return labels
 
 
 def find_label_conflicts(labels: Mapping[str, str], steps: Iterable[Step]) -> Iterator[ValidationIssue]:
-    """Steps that require another value of a label than their workflow does, or ask for another region."""
+    """Yield a problem for each step label or region that conflicts with the workflow's."""
     required, region = code_labels(labels), labels.get(REGION)
     for step in steps if labels else ():
         for name, value in step.policy.labels.items() if step.policy is not None else ():
@@ -67,7 +70,7 @@ def find_label_conflicts(labels: Mapping[str, str], steps: Iterable[Step]) -> It
 
 
 def with_labels(segments: tuple[SegmentPlan, ...], labels: Mapping[str, str]) -> tuple[SegmentPlan, ...]:
-    """Each with the workflow's labels beside its own."""
+    """Return the segments with the workflow's labels added to their own."""
     if not labels:
         return segments
     return tuple(
@@ -78,7 +81,7 @@ def with_labels(segments: tuple[SegmentPlan, ...], labels: Mapping[str, str]) ->
 
 
 def python_name(step: Step, level: int) -> str:
-    """Of the function that a step runs; "" for a built-in step."""
+    """Return the name of the function that a step runs, or "" for a built-in step."""
     if level == 2 and step.type == "task":
         return str((step.data or {}).get("step"))
     if step.overrides_builtin:
@@ -87,14 +90,17 @@ def python_name(step: Step, level: int) -> str:
 
 
 def segmentation_effect(definition: Definition, step: Step, effect: str) -> str:
-    """What a step with this effect counts as where segments end."""
+    """Return the effect to assume for a step when the plan is split into segments."""
     if definition.packages and definition.package_of(step):
         return "write"
     return "write" if definition.required_labels and python_name(step, definition.level) else effect
 
 
 def placeholder_step_types(tree: Mapping[str, Any]) -> dict[str, StepType]:
-    """The built-in types, and for every other name in a payload one that takes any data and any policy."""
+    """Return the built-in step types, plus a placeholder for every other type name in the payload.
+
+    A placeholder accepts any data and any policy.
+    """
     nodes, names = tree.get("nodes"), set()
     for node in nodes if isinstance(nodes, list) else ():
         name = node.get("type") if isinstance(node, dict) else None
@@ -110,7 +116,7 @@ def placeholder_step_types(tree: Mapping[str, Any]) -> dict[str, StepType]:
 
 
 def _is_built_in(tree: Mapping[str, Any], node: Mapping[str, Any]) -> bool:
-    """Of a type that gives way, where the modules are not known: its data tells."""
+    """Infer from its data whether a step of an overridable type is the built-in one, without the modules."""
     name, data = node["type"], node.get("data")
     if str(tree.get("language")) != "2" or name == "task" or not isinstance(data, dict):
         return False
@@ -118,7 +124,7 @@ def _is_built_in(tree: Mapping[str, Any], node: Mapping[str, Any]) -> bool:
 
 
 def placeholder_step_type(name: str, effect: str) -> StepType:
-    """For a Python step of other nodes."""
+    """Return a placeholder for a Python step type that runs on other nodes."""
     return StepType(name, (), effect, _run_placeholder, needs_data=False)
 
 

@@ -1,4 +1,4 @@
-"""`region` and `prefer` of a policy. In a plan they are labels, so a policy without them is encoded as it ever was."""
+"""Represents a policy's `region` and `prefer` as labels, so that the encoded plan needs no extra fields."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from typing import Any, Final
 from node.language.policies.regions import REGION
 
 PREFER: Final = "prefer:"
-"""Before the name of a label that is a wish."""
+"""The name prefix of a label that is preferred but not required."""
 PREFERRED: Final = PREFER + REGION
-"""The label of `prefer`: the regions in their order, with commas between them."""
+"""The label for `prefer`. Its value lists the regions in order, separated by commas."""
 FIELDS: Final = ("region", "prefer")
 
 
 def without_region_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Those that are written as `labels`."""
+    """Return the labels without those that represent `region` and `prefer`."""
     return {name: value for name, value in labels.items() if name not in (REGION, PREFERRED)}
 
 
 def to_policy_fields(labels: Mapping[str, str]) -> dict[str, Any]:
-    """The fields of a policy that give these labels; for required ones also how the API shows them."""
+    """Return the policy fields that produce these labels. The API shows required labels in this form."""
     fields: dict[str, Any] = {"labels": without_region_labels(labels)}
     if REGION in labels:
         fields["region"] = labels[REGION]
@@ -31,7 +31,7 @@ def to_policy_fields(labels: Mapping[str, str]) -> dict[str, Any]:
 
 
 def describe_placement(required: Mapping[str, str], between: str = ",") -> str:
-    """Behind "a node" or "the queue": ` with zone=a in region us-east`; nothing for no labels."""
+    """Return a suffix for "a node" or "the queue", such as ` with zone=a in region us-east`, or ""."""
     labels = between.join(
         f"{name}={value}" for name, value in sorted(without_region_labels(required).items())
     )
@@ -41,7 +41,7 @@ def describe_placement(required: Mapping[str, str], between: str = ",") -> str:
 
 
 def format_start_options(required: Mapping[str, str]) -> str:
-    """Of `start`, for a node that has these: ` --labels zone=a --region us-east`."""
+    """Return the `start` options for a node with these labels: ` --labels zone=a --region us-east`."""
     labels = ",".join(f"{name}={value}" for name, value in sorted(without_region_labels(required).items()))
     region = f" --region {shlex.quote(required[REGION])}" if REGION in required else ""
     return (f" --labels {shlex.quote(labels)}" if labels else "") + region

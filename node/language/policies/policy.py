@@ -1,4 +1,4 @@
-"""The `policy` object next to a node's `data`: retries, timeouts, queue, region, priority, effect class, resources."""
+"""Parses a step's `policy` object: retries, timeouts, queue, region, priority, effect and resources."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ weight_min: Final = 0.001
 weight_max: Final = 1000.0
 key_chars_max: Final = 1000
 FLOW_FIELDS: Final = ("fairness", "concurrency", "rate")
-"""Of language level 2 only: their keys are its expressions."""
+"""The flow control fields. They need language version 2, because their keys are version 2 expressions."""
 LEVEL2_FIELDS: Final = (*FLOW_FIELDS, "hedge")
 PACKAGE_RESOURCES_MESSAGE: Final = (
     "steps of packages share the host of their package, where resources cannot be held; "
     "use concurrency or labels"
 )
-"""Why they take no `resources`."""
+"""The error message for a package step that declares `resources`."""
 KEY_NAMES: Final = frozenset({"inputs", "tenant", "execution"})
 """The names that every key can read. A key in a loop body can also read `item`."""
 
@@ -69,7 +69,7 @@ _FIELDS = frozenset(
 
 
 class PolicyInvalid(ValueError):
-    """The policy cannot be read. `path` is the place inside it."""
+    """A policy is invalid. `path` is the location of the error within it."""
 
     def __init__(self, path: str, message: str) -> None:
         super().__init__(f"policy.{path}: {message}" if path else f"policy: {message}")
@@ -77,7 +77,7 @@ class PolicyInvalid(ValueError):
 
 
 def parse_policy(data: Any) -> StepPolicy:
-    """The policy in a JSON object. Raises PolicyInvalid for unknown fields, wrong types and values out of range."""
+    """Parse a step policy. Raises `PolicyInvalid` for unknown fields, wrong types and out-of-range values."""
     if not isinstance(data, dict):
         raise PolicyInvalid("", "must be an object")
     _reject_unknown_fields(data, _FIELDS, "")
@@ -119,11 +119,11 @@ def parse_policy(data: Any) -> StepPolicy:
 
 
 class WorkflowPolicy(NamedTuple):
-    """The `policy` of a whole workflow: how many of its executions run at once, how often one begins, and where."""
+    """The `policy` of a whole workflow: the concurrency limit, rate limit and placement of its executions."""
 
     concurrency: Concurrency | None = None
     rate: RateLimit | None = None
-    labels: Mapping[str, str] = {}  # with those of `region` and `prefer`
+    labels: Mapping[str, str] = {}  # Includes the labels for `region` and `prefer`.
 
 
 NO_POLICY: Final = WorkflowPolicy()
@@ -131,7 +131,7 @@ WORKFLOW_FIELDS: Final = (*WorkflowPolicy._fields, *PLACE_FIELDS)
 
 
 def parse_workflow_policy(data: Any) -> WorkflowPolicy:
-    """The `policy` beside a workflow's `nodes`. Raises PolicyInvalid."""
+    """Parse the top-level `policy` of a workflow. Raises `PolicyInvalid`."""
     if not isinstance(data, dict):
         raise PolicyInvalid("", "must be an object")
     _reject_unknown_fields(data, frozenset(WORKFLOW_FIELDS), "")
@@ -143,7 +143,7 @@ def parse_workflow_policy(data: Any) -> WorkflowPolicy:
 
 
 def key_expressions_in(policy: StepPolicy | WorkflowPolicy) -> dict[str, str]:
-    """Place in the policy -> expression, of the keys that it names."""
+    """Return the key expressions of a policy, by their path in the policy."""
     found = {name: getattr(policy, name, None) for name in FLOW_FIELDS}
     return {
         f"{name}.key": part.key for name, part in found.items() if part is not None and part.key is not None
@@ -210,7 +210,7 @@ def _parse_resources(data: Any) -> Resources:
         raise PolicyInvalid("resources", 'must be an object, such as {"cpu": 2, "memory": "3GiB"}')
 
     def amount(name: str, parse: Callable[[object], int]) -> int:
-        """0: it is left out."""
+        """Parse one amount, and return 0 if it is omitted."""
         try:
             return 0 if data.get(name) is None else parse(data[name])
         except resources.SizeInvalid as error:
@@ -238,7 +238,7 @@ def _parse_resources(data: Any) -> Resources:
 
 
 def wait_resources_message(step_type: str) -> str:
-    """Why a step of the effect class `wait` takes no `resources`."""
+    """Return the error message for a wait step that declares `resources`."""
     return f"{step_type} steps only wait, and occupy no node meanwhile; give resources to the steps that do the work"
 
 
@@ -290,7 +290,7 @@ def _seconds(data: Mapping[str, Any], path: str) -> float | None:
 
 
 def _seconds_hint(value: Any) -> str:
-    """What a duration, as fields of steps take them, is here."""
+    """Return a hint that converts a duration string such as `5m` to seconds, or ""."""
     if type(value) is not str:
         return ""
     try:
@@ -310,22 +310,22 @@ def _integer(data: Mapping[str, Any], path: str, low: int, high: int) -> int | N
 
 
 def required_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Without those that are only wished."""
+    """Return the labels that are required, without the preferred ones."""
     return {name: value for name, value in labels.items() if not name.startswith(PREFER)}
 
 
 def code_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Required ones by which nodes may have other Python modules. A region is only a place."""
+    """Return the required labels that may imply different Python modules, which excludes the region."""
     return {name: value for name, value in required_labels(labels).items() if name != REGION}
 
 
 def labels_text(labels: Mapping[str, str]) -> str:
-    """As `--labels` takes them."""
+    """Format labels for the `--labels` option."""
     return ",".join(f"{name}={value}" for name, value in sorted(labels.items()))
 
 
 def parse_labels(data: Any) -> dict[str, str]:
-    """The `labels` of a policy. Raises PolicyInvalid."""
+    """Parse the `labels` of a policy. Raises `PolicyInvalid`."""
     if data is None:
         return {}
     if not isinstance(data, dict) or any(type(value) is not str for value in data.values()):
@@ -336,7 +336,7 @@ def parse_labels(data: Any) -> dict[str, str]:
 
 
 def parse_placement(policy: Mapping[str, Any]) -> dict[str, str]:
-    """The label that its `region` or its `prefer` stands for. Raises PolicyInvalid."""
+    """Convert a policy's `region` or `prefer` to a label. Raises `PolicyInvalid`."""
     region, prefer = policy.get("region"), policy.get("prefer")
     if region is not None and prefer is not None:
         text = (

@@ -1,4 +1,4 @@
-"""What a region may be called, and the label by which a step asks for one."""
+"""Defines valid region names and the label that a step uses to require a region."""
 
 from __future__ import annotations
 
@@ -6,16 +6,19 @@ import re
 from typing import Final
 
 regions_max: Final = 7
-"""Of one cluster: each is a column of `regions`, and seven voters are the most."""
+"""The most regions in a cluster. Each is a column in the `regions` output, and there are at most seven voters."""
 region_name_chars_max: Final = 32
 REGION: Final = "=region"
-"""The label that has a node's region. `--labels` cannot give a name with `=`: a label `region` stays the user's own."""
+"""The label that holds a node's region.
+
+`--labels` cannot set a name that contains `=`, so users remain free to define their own `region` label.
+"""
 
 NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
 
 
 def checked_region(name: str) -> str:
-    """`name`, if a region may be called so. Raises ValueError."""
+    """Return `name` if it is a valid region name. Raises `ValueError` otherwise."""
     if len(name) > region_name_chars_max or NAME.fullmatch(name) is None:
         raise ValueError(
             f"{name[:80]!r} is no name of a region: 1 to {region_name_chars_max} small letters and digits, "

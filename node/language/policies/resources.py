@@ -1,4 +1,4 @@
-"""Processors, memory and countable things, as people write them and read them: in policies, options and quotas."""
+"""Parses and formats amounts of CPU, memory and custom resources, for policies, options and quotas."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from thaiyyal.contract import meters
 MIB: Final = 1024**2
 GIB: Final = 1024**3
 millicpu_min: Final = 100
-"""Each step with `resources` is a process: this bounds how many a node has."""
+"""The smallest CPU request. Each step with `resources` is a process, so this limits a node's process count."""
 millicpu_max: Final = 1_000_000_000
 memory_min: Final = 64 * MIB
-"""A runner needs about so much before it runs anything."""
+"""The smallest memory request, which is about what an idle runner needs."""
 memory_max: Final = 1024**5
 millicpu_default: Final = 1000
 memory_default: Final = 2 * GIB
-"""Both of a step whose `resources` leave them out: what a step without `resources` may use."""
+"""The CPU and memory defaults for `resources` equal what a step without `resources` may use."""
 count_max: Final = 1_000_000_000
 names_max: Final = 16
-"""Countable things of one step, or of one node."""
+"""The maximum number of custom resource types for one step or node."""
 meters_max: Final = meters.meters_max
 meter_amount_max: Final = meters.amount_max
 
@@ -34,12 +34,12 @@ SLOTS: Final = "slots"
 NODES: Final = "nodes"
 RESERVED_NAMES: Final = frozenset({CPU, MEMORY, MEMORY_MAX, SLOTS, NODES})
 NAME: Final = meters.NAME
-"""Of a countable thing, and of a meter."""
+"""The pattern for the name of a custom resource or a meter."""
 
 KIND_LABEL: Final = "class"
-"""The label that says of which kind a node is."""
+"""The label that holds a node's machine class."""
 PREEMPTIBLE: Final = ("preemptible", "true")
-"""The label of a node that may be taken away."""
+"""The label of a node that its provider may reclaim."""
 
 _UNITS: Final = {
     **{f"{letter}b": 1000**power for power, letter in enumerate("kmgtp", 1)},
@@ -51,17 +51,17 @@ _SYNONYMS: Final = {
     ),
     **dict.fromkeys(("memory", "mem", "ram"), MEMORY),
 }
-"""Likeness cannot tell for `cpu`: `gpu` and `tpu` are as near to it as any slip."""
+"""Synonyms and typos of `cpu` and `memory`. Fuzzy matching would mistake `gpu` and `tpu` for `cpu`."""
 _LIMIT_WORDS: Final = frozenset({"max", "limit"})
 _AMOUNT: Final = re.compile(r"\s*(-?[0-9]{1,20}(?:\.[0-9]{1,9})?)\s*([A-Za-z]{0,10})\s*")
 
 
 class SizeInvalid(ValueError):
-    """The text says what is wrong and what to write; whoever catches it adds where it stood."""
+    """A resource amount is invalid. The message says how to fix it, and the caller adds the location."""
 
 
 def parse_memory(value: object) -> int:
-    """Bytes of `3GiB`, `512 MiB`, `1.5GB`, or `4Gi` as Kubernetes writes it."""
+    """Parse `3GiB`, `512 MiB`, `1.5GB` or the Kubernetes form `4Gi` into bytes."""
     amount, unit = _amount(value, "a size such as 512MiB or 3GiB")
     if unit.lower() not in _UNITS:
         reason = f"has the unknown unit {unit!r}" if unit else "needs a unit"
@@ -73,7 +73,7 @@ def parse_memory(value: object) -> int:
 
 
 def parse_cpu(value: object) -> int:
-    """Thousandths of a processor of `2`, `0.5`, or `500m` as Kubernetes writes it."""
+    """Parse `2`, `0.5` or the Kubernetes form `500m` into thousandths of a CPU core."""
     amount, unit = _amount(value, "a number of processors such as 2 or 0.5")
     if unit not in ("", "m"):
         raise SizeInvalid(f"has the unknown unit {unit!r}: write a number of processors such as 2 or 0.5")
@@ -84,7 +84,7 @@ def parse_cpu(value: object) -> int:
 
 
 def parse_count(name: str, value: object) -> int:
-    """How many of a countable thing. A slip of `cpu` or `memory` is none: no node would ever have it."""
+    """Parse the count of a custom resource. Reject typos of `cpu` or `memory`, which no node would offer."""
     if name not in RESERVED_NAMES and (suggestion := _suggest_builtin_resource(name)):
         raise SizeInvalid(
             f"is unknown, and too like {suggestion} to name something countable; did you mean {suggestion!r}?"
@@ -102,7 +102,7 @@ def parse_count(name: str, value: object) -> int:
 
 
 def _suggest_builtin_resource(name: str) -> str:
-    """`cpu`, `memory` or `memory_max`; "": none of them."""
+    """Return whichever of `cpu`, `memory` and `memory_max` the name probably means, or ""."""
     text = name[:40].lower()
     words = re.split(r"[^a-z]+", text)
     first = next((word for word in words if word not in _LIMIT_WORDS | {"min", "num", "n"}), "")
@@ -121,34 +121,34 @@ def _amount(value: object, what: str) -> tuple[Decimal, str]:
 
 
 def memory_text(size: float) -> str:
-    """`12 GiB`, `1.5 GiB`, `640 MiB`."""
+    """Format a byte count, such as `12 GiB`, `1.5 GiB` or `640 MiB`."""
     power = max([1, *(each for each in range(2, 6) if size >= 1024**each)])
     return f"{round(size / 1024**power, 2):g} {'KMGTP'[power - 1]}iB"
 
 
 def cpu_text(millicpu: int) -> str:
-    """`2`, `0.5`."""
+    """Format a CPU amount in cores, such as `2` or `0.5`."""
     return f"{millicpu / 1000:.3f}".rstrip("0").rstrip(".")
 
 
 def amounts_of(size: ResourceSize) -> dict[str, int]:
-    """By name: thousandths of processors, bytes of memory, and what is counted."""
+    """Return the amounts by name: thousandths of a core, bytes of memory, and custom resource counts."""
     return {CPU: size.millicpu, MEMORY: size.memory, **dict(size.counts)}
 
 
 def amount_text(name: str, amount: int) -> str:
-    """One of `amounts_of`: `2 processors`, `12 GiB`, `1 gpu`."""
+    """Format one entry of `amounts_of`, such as `2 processors`, `12 GiB` or `1 gpu`."""
     if name == CPU:
         return f"{cpu_text(amount)} processor{'' if amount == 1000 else 's'}"
     return memory_text(amount) if name == MEMORY else f"{amount} {name}"
 
 
 def size_text(size: ResourceSize) -> str:
-    """`2 processors, 3 GiB, 1 gpu`."""
+    """Format all amounts, such as `2 processors, 3 GiB, 1 gpu`."""
     return ", ".join(amount_text(name, amount) for name, amount in amounts_of(size).items())
 
 
 def fits(size: ResourceSize, capacity: ResourceSize) -> bool:
-    """Is there room for all of it?"""
+    """Return whether every amount in `size` fits within `capacity`."""
     available = amounts_of(capacity)
     return all(amount <= available.get(name, 0) for name, amount in amounts_of(size).items())

@@ -1,4 +1,4 @@
-"""The JSON Schema of policies, of a step and of a whole workflow: a part of workflow/schema.py."""
+"""Builds the JSON Schema of step policies and workflow policies, for node/language/schema.py."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Json = dict[str, Any]
 
 
 def policy_schema() -> Json:
-    """Of a step."""
+    """Return the JSON Schema of a step's policy."""
     seconds: Json = {"type": ["number", "null"], "minimum": 0, "maximum": policy.seconds_max}
     defaults = RetryPolicy()
     retry: Json = {
@@ -62,7 +62,7 @@ def policy_schema() -> Json:
 
 
 def _with_descriptions(record: Json, notes: Mapping[str, FieldDoc], above: str = "") -> Json:
-    """The schema of an object with the notes of its fields, which go by their dotted paths."""
+    """Add field descriptions to an object schema. `notes` is keyed by dotted path."""
     fields = {}
     for name, field in record["properties"].items():
         note = notes[above + name]
@@ -72,7 +72,7 @@ def _with_descriptions(record: Json, notes: Mapping[str, FieldDoc], above: str =
 
 
 def workflow_policy_schema() -> Json:
-    """Of a whole workflow."""
+    """Return the JSON Schema of a workflow's top-level policy."""
     fields = {**_flow_control(), "labels": _labels(), **_placement()}
     schema = {
         "type": ["object", "null"],
@@ -83,7 +83,7 @@ def workflow_policy_schema() -> Json:
 
 
 def _resources() -> Json:
-    """The bounds of what is written as a text are the loader's alone."""
+    """Return the schema of `resources`. Only the loader checks the range of amounts that are strings."""
     number = r"[0-9]+(\.[0-9]+)?\s*"
     memory = {"type": ["string", "null"], "pattern": rf"^\s*{number}[KMGTPkmgtp]([Ii][Bb]?|[Bb])\s*$"}
     own = {
@@ -120,7 +120,7 @@ def _labels() -> Json:
 
 
 def _placement() -> Json:
-    """That a policy has only one of the two is the loader's to say."""
+    """Return the schemas of `region` and `prefer`. Only the loader checks that they are not both set."""
     name = {"pattern": f"^{NAME.pattern}$", "maxLength": region_name_chars_max}
     return {
         "region": {"type": ["string", "null"], **name},
@@ -135,7 +135,7 @@ def _placement() -> Json:
 
 
 def _flow_control() -> Json:
-    """Of language level 2."""
+    """Return the schemas of the policy fields that need language version 2."""
     key: Json = {
         "type": ["string", "null"],
         "minLength": 1,

@@ -1,0 +1,5 @@
+"""Runs the steps of a compiled plan.
+
+Start with `executor.py`. `breakpoints.py` evaluates breakpoints, and `input_digest.py` hashes the requests of read
+steps. `redaction.py` and `signed_links.py` define interfaces that the host process implements.
+"""

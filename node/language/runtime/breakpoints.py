@@ -1,7 +1,8 @@
-"""Breakpoints in one task: whether their conditions hold before a step, and what people have given to held steps.
+"""Evaluates breakpoint conditions in one task, and applies the values that users gave to paused steps.
 
-A condition has the names of an expression of its step, at level 1 too, without secrets and links. What its author could
-not read of the execution is taken away before it is evaluated, so that no yes, no or error tells of it.
+A condition can use the same names as an expression of its step, except secrets and signed links. This also applies in
+language version 1. Data that the condition's author may not read is removed before evaluation, so neither the result
+nor an error can leak it.
 """
 
 from __future__ import annotations
@@ -27,12 +28,19 @@ from node.language.v2.steps.expression_steps import scope_of
 from node.language.values import Value
 
 condition_work_max: Final = 200_000
-"""Elements and tokens that the condition of a breakpoint may go through, each time; above, it holds nothing."""
+"""The maximum number of elements and tokens for one evaluation of a breakpoint condition.
+
+A condition that exceeds the limit does not pause the step.
+"""
 _PROBLEM_CHARS_MAX: Final = 400
 
 
 class BreakpointEvaluator:
-    """Of one task. `task` is that as its steps are to get it. Making it raises CodecError."""
+    """Evaluates the breakpoints of one task.
+
+    The `task` attribute is the task as its steps should see it, without debugger data. The constructor raises
+    `CodecError` if that data cannot be decoded.
+    """
 
     def __init__(self, plan: Plan, task: Task, stops: TaskBreakpoints, services: Services) -> None:
         inputs = dict(task.inputs)
@@ -40,7 +48,7 @@ class BreakpointEvaluator:
         self._redactor, self._services = services.redactor, Services(now=services.now)
         self._edited = {step: codec.decode(inputs.pop(override_key(step))) for step in stops.edited}
         self.results: Final = {step: codec.decode(inputs.pop(override_key(step))) for step in stops.skipped}
-        """What stands for steps that do not run."""
+        """The substitute results of skipped steps."""
         self._condition_results = {plan.steps[step].id: codec.decode(inputs.pop(step)) for step in stops.lent}
         self.condition_state: Final = task.state if stops.is_state_lent else None
         state = None if stops.is_state_lent else task.state
@@ -50,7 +58,10 @@ class BreakpointEvaluator:
     def triggered_breakpoints(
         self, step: StepPlan, state: RunState, outputs: Mapping[int, bytes]
     ) -> list[str]:
-        """The breakpoints whose conditions hold before a step. `outputs`: of the steps that have run in this task."""
+        """Return the IDs of the breakpoints that pause the execution before the step.
+
+        `outputs` holds the results of the steps that have already run in this task.
+        """
         stops = [stop for stop in self._stops.before if stop.step == step.index]
         return [
             stop.id for stop in stops if not stop.when or self._is_condition_true(stop, step, state, outputs)
@@ -64,7 +75,7 @@ class BreakpointEvaluator:
             value = compile_expression(stop.when).evaluate(self._scope(step, state, outputs, hidden))
         except ExpressionError as error:
             problem = self._describe_error(error, hidden)
-        except Exception as error:  # whatever it is, the step has no part in it
+        except Exception as error:  # A broken condition must not fail the step.
             problem = f"the condition cannot be evaluated ({type(error).__name__})"
         else:
             if value is True or value is False:
@@ -75,7 +86,7 @@ class BreakpointEvaluator:
         return False
 
     def _describe_error(self, error: ExpressionError, hidden: HiddenValues) -> str:
-        """The reason of an error may quote a value, and this text is kept unsealed."""
+        """Return an error message that is safe to store unencrypted. The original may quote a value."""
         if self._redactor is None or not self._redactor.is_encrypted:
             return str(error)
         what = "a name or a field is missing" if isinstance(error, MissingValue) else "it has no value"
@@ -91,7 +102,8 @@ class BreakpointEvaluator:
         visible.results = self._condition_results | state.results
         visible.warnings = set()  # Warnings about a condition do not belong in the step's log.
         sources = self._sources(step, state.results)
-        if self._redactor is not None and self._redactor.has_secrets:  # as all that leaves the task
+        # Redact, as for all data that leaves the task.
+        if self._redactor is not None and self._redactor.has_secrets:
             redacted = self._redactor.redacted_value
             visible.results |= {steps[at].id: codec.decode(redacted(value)) for at, value in outputs.items()}
             visible.decode(redacted(state.encode()))
@@ -112,14 +124,14 @@ class BreakpointEvaluator:
         return scope
 
     def _sources(self, step: StepPlan, results: Mapping[str, Value]) -> list[str]:
-        """The steps whose results are its inputs, in their order."""
+        """Return the IDs of the steps whose results are this step's inputs, in order."""
         if self._plan.level == 1:
             return [source for source, _ in step.sources if source in results]
         return [edge[0] for edge in step.sources if step.inputs_of((edge,), results)]
 
     @contextmanager
     def apply_edited_input(self, step: StepPlan, state: RunState) -> Iterator[StepPlan]:
-        """Meanwhile the step, and no other, sees the value that it was given in the place of the one that feeds it."""
+        """Temporarily replace the step's input with the edited value. No other step sees that value."""
         if step.index not in self._edited:
             yield step
             return

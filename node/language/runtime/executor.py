@@ -1,10 +1,10 @@
-"""Running steps: a whole workflow in this process, or one segment of it for a coordinator.
+"""Runs steps: either a whole workflow in this process, or one segment for a coordinator.
 
-The walk over the steps is one generator that runs plain steps itself and hands the others out: a step that awaits,
-a wait. Its two drivers differ only in what they do with those. Results and errors are the original's; what it does
-not have is added beside them (timings, codes, the results of a failed execution).
+One generator, `_walk`, runs synchronous steps itself and yields async steps and waits to its driver. The two drivers
+differ only in how they handle those. Results and errors match the original Go engine. Timings, error codes and the
+results of a failed execution are additions.
 
-Clocks: only durations are measured here, for `timings` and for the time limit of a local run.
+This module measures only durations, for `timings` and for the time limit of a local run.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ _NO_OUTER: Final = codec.encode("outer") + codec.encode(None)
 
 
 class _WalkAborted(Exception):
-    """A step failed; ends the walk."""
+    """Ends the walk because a step failed."""
 
     def __init__(self, error: StepError, retry_after_s: int = 0) -> None:
         super().__init__(error.message)
@@ -74,14 +74,14 @@ class _WalkAborted(Exception):
 
 @dataclass(frozen=True, slots=True)
 class _Handover:
-    """A step that the walk cannot run itself. The driver sends its result, or None after a wait."""
+    """A step that `_walk` yields to its driver. The driver sends back the result, or None after a wait."""
 
     step: StepPlan
     inputs: Sequence[Value]
-    suspend: Suspend | None  # None: the step awaits
+    suspend: Suspend | None  # None for an async step.
 
 
-# Called with each result; returns what the following steps see (a round trip through the codec, for one).
+# Called with each result. Returns the value that later steps see, for example after a codec round trip.
 _AfterStep = Callable[[StepPlan, Value], Value]
 _Walk = Generator[_Handover, Any, None]
 
@@ -93,9 +93,10 @@ def _walk(
     after_step: _AfterStep | None,
     resumed: int | None = None,
 ) -> _Walk:
-    """Run `steps` in order. `state.results` gets every result; raises _Stopped at the first error.
+    """Run `steps` in order and store each result in `state.results`.
 
-    `resumed` is the index of a step whose wait is over; `state.resumed` then has the value that ended it.
+    `resumed` is the index of a step whose wait has ended, and `state.resumed` holds the value that ended it. Raises
+    `_WalkAborted` at the first error.
     """
     results = state.results
     executions_max = services.settings.max_node_executions
@@ -132,7 +133,7 @@ def _walk(
                 value = yield _Handover(step, inputs, None)
             else:
                 value = step_type.run(step.step, inputs, state, services)
-            if type(value) is Suspend:  # a loop asks for another round
+            if type(value) is Suspend:  # A loop requests another iteration.
                 log_warnings(state.execution_id, step.id, state.warnings)
                 yield _Handover(step, inputs, value)
             if after_step is not None:
@@ -165,25 +166,28 @@ def _walk(
 
 
 def _step_error(step: StepPlan, error: StepFailed, state: RunState) -> StepError:
-    """The original's text at level 1; at level 2 the step is named beside it, and the item of a loop."""
+    """Build the error of a failed step, with the step ID and a preview of the current loop item.
+
+    In language version 1, the message has the original Go engine's prefix.
+    """
     message = f"error executing node {step.id}: {error.text}" if step.inputs_of is inputs_of else error.text
     item = preview_value(state.loop["item"]) if state.loop is not None else ""
     return StepError(error.code, message, step.id, error.retryable, error.type, item, in_doubt=error.in_doubt)
 
 
-# --- a whole workflow in this process -------------------------------------------------------------------------
+# --- Running a whole workflow in this process ---------------------------------------------------------------
 
 
 @dataclass(frozen=True)
 class LocalRunResult:
-    """How a local run ended. `node_results` has what finished, also when it failed."""
+    """The outcome of a local run. `node_results` holds the finished steps even if the run failed."""
 
     execution_id: str
     workflow_id: str
     node_results: Mapping[str, Value]
     final_output: Value
     error: StepError | None = None
-    stage: str = "run"  # load: the definition was refused and nothing ran
+    stage: str = "run"  # "load" means that the definition was rejected and nothing ran.
     state: RunState = field(repr=False, default_factory=RunState)
 
     @property
@@ -199,11 +203,11 @@ def run_local(
     execution_id: str = "",
     task_boundaries: bool = False,
 ) -> LocalRunResult:
-    """Run a workflow to its end, blocking. Never raises for what a workflow can do wrong: see Result.error.
+    """Run a workflow to completion, blocking the caller.
 
-    With `task_boundaries` every result and the whole state pass through the codec after each step, as they do
-    between tasks. Must not be called from a running event loop if the workflow waits or awaits: see
-    run_local_async.
+    Workflow errors are returned in `LocalRunResult.error`, never raised. With `task_boundaries`, every result and the
+    whole state pass through the codec after each step, as they do between tasks. If the workflow waits or has async
+    steps, do not call this from a running event loop. Use `run_local_async` there.
     """
     plan, refused = _plan_of(workflow, services, execution_id)
     if plan is None:
@@ -230,7 +234,7 @@ async def run_local_async(
     execution_id: str = "",
     task_boundaries: bool = False,
 ) -> LocalRunResult:
-    """As run_local, on the running event loop."""
+    """Run a workflow like `run_local`, on the running event loop."""
     plan, refused = _plan_of(workflow, services, execution_id)
     if plan is None:
         assert refused is not None
@@ -291,7 +295,7 @@ class _LocalRun:
         return StepError("timeout", text, None, retryable=False)
 
     def seconds_left(self) -> float | None:
-        """Until the time limit; None without one."""
+        """Return the seconds until the time limit, or None if there is no limit."""
         if not self._limit_ns:
             return None
         return max(0, self._started_ns + self._limit_ns - perf_counter_ns()) / 1e9
@@ -341,7 +345,7 @@ async def _drive(run: _LocalRun, services: Services) -> None:
                 step_result = await _await_step(handover, run.state, services)
             else:
                 await _sleep_locally(handover.suspend, services)
-        except Exception as raised:  # the walk knows the step it belongs to
+        except Exception as raised:  # `_walk` attributes the error to its step.
             error = raised
 
 
@@ -360,14 +364,14 @@ async def _sleep_locally(suspend: Suspend, services: Services) -> None:
         raise StepFailed(f"a local run cannot wait for a {suspend.kind}", code="needs_node", retryable=False)
 
 
-# --- one segment for a coordinator ----------------------------------------------------------------------------
+# --- Running one segment for a coordinator ------------------------------------------------------------------
 
 
 class _SegmentRun:
     """The state of one task."""
 
     problems: tuple[tuple[str, str], ...] = ()
-    """Of the conditions of breakpoints."""
+    """The errors from evaluating breakpoint conditions."""
 
     def __init__(self, plan: Plan, task: Task, services: Services) -> None:
         evaluator = None
@@ -424,10 +428,10 @@ class _SegmentRun:
         services: Services,
         resumed: int | None,
     ) -> _Walk:
-        """The walk of a task with breakpoints."""
+        """Run the steps like `_walk`, and check the breakpoints before each one."""
         state = condition_state = self.state
         if evaluator.condition_state is not None:
-            condition_state = copy(state)  # with the same results
+            condition_state = copy(state)  # The copy shares `results`.
             condition_state.decode(evaluator.condition_state)
             if self.task.has_new_inputs:
                 _renew_context(self.plan, condition_state)
@@ -447,7 +451,7 @@ class _SegmentRun:
                 yield from _walk([edited], state, services, self._record_output, resumed)
 
     def _bind_inputs(self, given: Mapping[str, Value] | None) -> Mapping[str, Value]:
-        """The inputs with the defaults of the declaration. A coordinator that starts a child does not know those."""
+        """Return the inputs with their declared defaults, which a coordinator that starts a child does not know."""
         try:
             if not self.plan.definition.inputs:
                 return convert_for_language_version(self.plan.level, dict(given or {}))
@@ -483,7 +487,10 @@ class _SegmentRun:
         )
 
     def _usage_with_input_digest(self, error: StepError | None) -> Usage | None:
-        """At a breakpoint a person may have given the step another input."""
+        """Return a usage record with the input digest of the segment's last step, if that step ran.
+
+        A task with breakpoints has no digest, because a user may have edited the step's input.
+        """
         step = self.plan.steps[self.segment.steps[-1]]
         has_run = step.index in self.timings if error is None else error.node == step.id
         if not has_run or self.task.stops is not None or self.task.level < 18:
@@ -516,7 +523,8 @@ class _SegmentRun:
             None if suspend.data is None else codec.encode(suspend.data),
             suspend.ask,
         )
-        if suspend.kind == BREAKPOINT:  # results to be looked at: their steps run again, from the same state
+        # These results are only for inspection. Their steps run again from the same state.
+        if suspend.kind == BREAKPOINT:
             return SegmentResult(self.outputs, (), None, {}, None, wait, problems=self.problems)
         return SegmentResult({}, (), self.task.state, {}, None, wait, problems=self.problems)
 
@@ -528,9 +536,8 @@ class _SegmentRun:
             for index, item in enumerate(request["items"])
         ]
         carry = codec.encode(request["carry"])
-        digest = (
-            b"" if request["carry"] is not None else _digest_of(items, is_bare=is_bare)
-        )  # rounds begin anew
+        # A loop that carries a value restarts from its first iteration.
+        digest = b"" if request["carry"] is not None else _digest_of(items, is_bare=is_bare)
         return Spawn(
             step.index,
             items,
@@ -543,7 +550,7 @@ class _SegmentRun:
 
 
 def initial_task_state(plan: Plan, task: Task) -> RunState:
-    """What the first step of a task finds. Raises StepFailed, CodecError."""
+    """Return the state that the task's first step sees. Raises `StepFailed` or `CodecError`."""
     try:
         return _SegmentRun(plan, task, _NO_SERVICES).state
     except _WalkAborted as stopped:
@@ -551,7 +558,7 @@ def initial_task_state(plan: Plan, task: Task) -> RunState:
 
 
 def _renew_context(plan: Plan, state: RunState) -> None:
-    """`context` has the inputs of this execution, but for the constants that steps have set."""
+    """Rebuild `context` from this execution's inputs, and preserve the constants that steps have set."""
     constant_names = {
         name for step in plan.steps if step.type == "context_constant" for name in context_names(step.step)
     }
@@ -561,7 +568,11 @@ def _renew_context(plan: Plan, state: RunState) -> None:
 
 
 def _digest_of(items: Sequence[bytes], *, is_bare: bool) -> bytes:
-    """Of bare items as they were before feature level 3: a loop that failed under it goes on, too."""
+    """Return the digest of a loop's items.
+
+    Bare items are hashed in their format from before feature level 3, so a loop that failed at an older level can still
+    resume.
+    """
     found = hashlib.sha256()
     for item in items:
         if is_bare:
@@ -572,7 +583,7 @@ def _digest_of(items: Sequence[bytes], *, is_bare: bool) -> bytes:
 
 
 def run_segment_now(plan: Plan, task: Task, services: Services) -> SegmentResult:
-    """Run a segment that awaits nothing (it is not in `plan.async_segments`)."""
+    """Synchronously run a segment that is not in `plan.async_segments`."""
     try:
         run = _SegmentRun(plan, task, services)
     except _WalkAborted as stopped:
@@ -591,7 +602,7 @@ def run_segment_now(plan: Plan, task: Task, services: Services) -> SegmentResult
 
 
 async def run_segment(plan: Plan, task: Task, services: Services) -> SegmentResult:
-    """Run a segment. Never raises for what a step can do wrong; cancellation goes through."""
+    """Run a segment. Step errors are returned in the result, and cancellation propagates."""
     if task.segment not in plan.async_segments:
         return run_segment_now(plan, task, services)
     try:
@@ -611,7 +622,7 @@ async def run_segment(plan: Plan, task: Task, services: Services) -> SegmentResu
                 return run.waiting(handover)
             try:
                 step_result = await _await_step(handover, run.state, services)
-            except Exception as raised:  # the walk knows the step it belongs to
+            except Exception as raised:  # `_walk` attributes the error to its step.
                 error = raised
     except StopIteration:
         return run.finished()

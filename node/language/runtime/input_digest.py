@@ -1,8 +1,8 @@
-"""What a step that reads asks for: its data with the templates filled in, and what it takes of its edges.
+"""Computes a digest of a read step's request: its rendered data and the edge inputs that it uses.
 
-Neither the execution nor results that the step does not look at count, so equal digests mean an equal question. Secrets
-count by their names: no digest tells of one. A digest has no key, and is kept nowhere: the leader makes the hash of it
-that is recorded (node/coordinator/leader/input_hashes.py).
+The digest covers neither the execution nor results that the step ignores, so equal digests mean equal requests. Secrets
+contribute only their names, so a digest reveals no secret. The digest is unkeyed and is never stored. The leader
+derives the recorded hash from it (node/coordinator/leader/workers/input_hashes.py).
 """
 
 from __future__ import annotations
@@ -25,15 +25,17 @@ _DATA_ONLY_STEP_TYPES: Final = frozenset({"http", "analytics"})
 
 
 class EdgeInputUsage(Struct, frozen=True):
-    """What a function gets of its step's edges: `none`, `first` or `all`. `field`: the one of its data that it gets in
-    their place where no edge leads to it."""
+    """The edge inputs that a step's function receives: `none`, `first` or `all`.
+
+    `field` is the data field that the function receives instead if the step has no incoming edge.
+    """
 
     inputs: str
     field: str = ""
 
 
 def edge_input_usage_by_step(plan: Plan) -> dict[str, EdgeInputUsage]:
-    """By id, of the steps of users and packages whose function is known."""
+    """Return the edge input usage, by step ID, of custom and package steps whose function is known."""
     return {step.id: usage for step in plan.steps if (usage := _edge_input_usage(plan, step)) is not None}
 
 
@@ -44,8 +46,11 @@ def _edge_input_usage(plan: Plan, step: StepPlan) -> EdgeInputUsage | None:
 
 
 def compute_input_digest(plan: Plan, step: StepPlan, state: RunState, services: Services) -> str:
-    """Of a step that has just run, or failed; in hex. Empty: it cannot be told, or the step is a built-in one that
-    asks nobody, whatever its policy calls it."""
+    """Return the hex digest of the request of a step that has just run or failed.
+
+    Returns "" if the digest cannot be computed, or if the step is a built-in one that sends no request, whatever effect
+    its policy declares.
+    """
     usage, inputs = _edge_input_usage(plan, step), step.inputs_of(step.sources, state.results)
     if inputs is None or (usage is None and step.type not in _DATA_ONLY_STEP_TYPES):
         return ""

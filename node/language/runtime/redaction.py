@@ -1,4 +1,4 @@
-"""What the process that runs a task keeps from the conditions of breakpoints."""
+"""The interface through which a task's process hides sensitive data from breakpoint conditions."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from typing import Final, NamedTuple, Protocol
 
 
 class HiddenValues(NamedTuple):
-    """The values of a task that have a class which somebody may not see."""
+    """The values of a task whose data class a user may not read."""
 
-    steps: frozenset[int] = frozenset()  # their results
+    steps: frozenset[int] = frozenset()  # Steps whose results are hidden.
     inputs: frozenset[str] = frozenset()
-    item: bool = False  # of the loops around it
+    item: bool = False  # The items of the enclosing loops.
     state: bool = False  # variables and the context
 
 
@@ -19,18 +19,18 @@ NOTHING_HIDDEN: Final = HiddenValues()
 
 
 class ConditionRedactor(Protocol):
-    """Of one task."""
+    """Hides the secrets and classified values of one task from breakpoint conditions."""
 
     @property
     def is_encrypted(self) -> bool:
-        """Are any of its values stored sealed?"""
+        """Return whether any of the task's values are stored encrypted."""
 
     @property
     def has_secrets(self) -> bool:
-        """May its steps have put one into a value?"""
+        """Return whether the task's steps may have put a secret into a value."""
 
     def redacted_value(self, value: bytes) -> bytes:
-        """An encoded value without them."""
+        """Return an encoded value with its secrets redacted."""
 
     def hidden(self, classes: Collection[str]) -> HiddenValues:
-        """From who may see these."""
+        """Return the values to hide from a user who may read only these data classes."""

@@ -1,4 +1,4 @@
-"""What a process lends to steps for `link(…)`."""
+"""The interface that the host process provides for the `link(…)` expression function."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class SignedLinkFactory(Protocol):
-    """Of one execution."""
+    """Creates signed links for one execution."""
 
     def __call__(self, name: str, to: str = "", /) -> str:
-        """The address by which others answer this approval, or send this signal. `to`: whom it is sent to."""
+        """Return the URL that responds to the named approval or sends the named signal. `to` is the recipient."""

@@ -1,4 +1,4 @@
-"""What steps that calculate do it with: the levels of the language have different numbers."""
+"""The arithmetic operations of steps, which depend on the number types of the language version."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _Operation = Callable[[Any, Any], Value]
 
 
 class Arithmetic(NamedTuple):
-    """`kinds` are the types that are numbers; `divide` gets no zero to divide by."""
+    """The number types (`kinds`) and operations of a language version. `divide` never gets a zero divisor."""
 
     kinds: frozenset[type]
     add: _Operation
@@ -22,4 +22,4 @@ class Arithmetic(NamedTuple):
 
 
 FLOATS: Final = Arithmetic(frozenset({float}), operator.add, operator.sub, operator.mul, operator.truediv)
-"""Level 1 knows float64 only."""
+"""The arithmetic of language version 1, which has only float64."""

@@ -1,6 +1,6 @@
-"""Steps on arrays that need no expression: cut, order, group, join and reshape.
+"""Array steps that need no expression: slicing, sorting, grouping, joining and reshaping.
 
-Counts are Go ints. Where the original leaves a nil slice, the result is a NilSlice (JSON null).
+Counts are Go ints. Where the original engine returns a nil slice, the result is a `NilSlice` (JSON null).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from node.language.steps.casing import lower
 from node.language.steps.golang import go_int, stable_sort, wrap_int64
 from node.language.values import NilSlice, SliceMap, Value, text_form
 
-range_items_max: Final = 10_000  # the original's own limit; 9999 pass
+range_items_max: Final = 10_000  # the original engine's limit; exclusive, so 9999 items are allowed
 
 
 def _array_step(
@@ -24,7 +24,7 @@ def _array_step(
     data_name: str,
     work: Callable[[Mapping[str, Any], list[Value]], Value],
 ) -> StepType:
-    """A step type whose work is a function of its data and the array in its first input."""
+    """Build a step type that calls `work` with the step's data and the array in its first input."""
 
     def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
         assert step.data is not None
@@ -40,7 +40,7 @@ def _integer(value: Value, default: int) -> int:
     return go_int(value) if type(value) is float else default
 
 
-# --- cut --------------------------------------------------------------------------------------------------
+# --- slicing ------------------------------------------------------------------------------------------------
 
 
 def _slice(data: Mapping[str, Any], items: list[Value]) -> Value:
@@ -87,8 +87,10 @@ def _chunk(data: Mapping[str, Any], items: list[Value]) -> Value:
 
 
 def run_sample(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first, last or random elements. The random ones depend on the execution and the step: a repetition of the
-    attempt draws the same."""
+    """Select the first, the last or random elements.
+
+    The random choice is seeded by the execution and the step, so a retry selects the same elements.
+    """
     assert step.data is not None
     if not inputs:
         raise StepFailed("sample node needs at least 1 input")
@@ -155,7 +157,7 @@ def _unique(data: Mapping[str, Any], items: list[Value]) -> Value:
     }
 
 
-# --- order ------------------------------------------------------------------------------------------------
+# --- sorting ------------------------------------------------------------------------------------------------
 
 
 def _sort(data: Mapping[str, Any], items: list[Value]) -> Value:
@@ -167,7 +169,7 @@ def _sort(data: Mapping[str, Any], items: list[Value]) -> Value:
     if len(kinds) <= 1 and type(None) in kinds:
         ordered_kind = True
     if ordered_kind and not any(type(value) is float and value != value for value, _ in pairs):
-        # A plain order; null first. The descending result is the exact reverse, ties included.
+        # The values are totally ordered, with null first. Descending is the exact reverse, including ties.
         pairs.sort(key=lambda pair: (pair[0] is not None, pair[0]) if pair[0] is not None else (False,))
         if order == "desc":
             pairs.reverse()
@@ -185,7 +187,7 @@ def _sort_value(item: Value, field: str) -> Value:
 
 
 def _less(left: Value, right: Value) -> bool:
-    """The original's order of two values. Not transitive over mixed types."""
+    """Compare two values like the original engine. The order is not transitive over mixed types."""
     if left is None or right is None:
         return left is None and right is not None
     if type(left) is type(right) and type(left) in (float, int, str, bool):
@@ -197,7 +199,7 @@ def _reverse(data: Mapping[str, Any], items: list[Value]) -> Value:
     return {"reversed": items[::-1], "count": len(items)}
 
 
-# --- group, spread, join ----------------------------------------------------------------------------------
+# --- grouping, flattening and joining -----------------------------------------------------------------------
 
 
 def _flat_map(data: Mapping[str, Any], items: list[Value]) -> Value:
@@ -287,7 +289,7 @@ def _extreme(numbers: list[float], smallest: bool) -> float | None:
 
 
 def run_zip(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Tuples of the first input (if it is an array) and the arrays in the data, filled up to the longest."""
+    """Zip the first input (if it is an array) with the arrays in the step's data, padding to the longest."""
     assert step.data is not None
     given = step.data["arrays"]
     sources = [*inputs[:1], *(given if isinstance(given, list) else ())]
@@ -338,7 +340,7 @@ def _transpose(data: Mapping[str, Any], items: list[Value]) -> Value:
 
 
 def run_range(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Numbers from start to end, both included, by repeated addition of step. Inputs are ignored."""
+    """Generate the numbers from `start` to `end` inclusive by repeatedly adding `step`. Inputs are ignored."""
     assert step.data is not None
     data = step.data
     start = data["start"] if type(data["start"]) is float else 0.0

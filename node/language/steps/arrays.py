@@ -1,6 +1,6 @@
-"""Steps on arrays that look at each element through an expression: filter, map, reduce, find, partition.
+"""Array steps that evaluate an expression for each element: filter, map, reduce, find and partition.
 
-The expression context is made once per run; per element only its value and the step's own variables change.
+The expression context is created once per run. Only its value and the step's own variables change between elements.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _ARRAY_KEYS = ("range", "array", "items", "data", "values")
 
 
 def find_array(value: Value) -> list[Value] | None:
-    """The array that a filter or partition works on: the value, or that under the first fitting key of an object."""
+    """Return `value` if it is an array, the first array under `_ARRAY_KEYS` if it is an object, or None."""
     if isinstance(value, list):
         return value
     if type(value) is dict:
@@ -28,12 +28,12 @@ def find_array(value: Value) -> list[Value] | None:
 
 
 def not_an_array_result(value: Value) -> dict[str, Value]:
-    """What array steps answer, successfully, for an input that is no array."""
+    """Return the result of an array step for a non-array input. It describes the error, but the step succeeds."""
     return {"error": "input is not an array", "input": value, "original_type": type_name(value)}
 
 
 class ElementContext:
-    """An expression context that goes from element to element of an array."""
+    """An expression context that is reused for each element of an array."""
 
     __slots__ = ("_context", "_variables")
 
@@ -42,7 +42,7 @@ class ElementContext:
         self._context = EvalContext(None, self._variables, state.context, state.results)
 
     def at(self, item: Value, index: int | float) -> EvalContext:
-        """The context of one element. Valid until the next call."""
+        """Return the context for one element. It is valid until the next call."""
         self._context.value = item
         self._context.spent = 0
         self._variables["item"] = item
@@ -50,12 +50,12 @@ class ElementContext:
         return self._context
 
     def set_variable(self, name: str, value: Value) -> None:
-        """Changes a variable for the elements that follow."""
+        """Set a variable for the remaining elements."""
         self._variables[name] = value
 
 
 def run_filter(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The elements that meet the condition. One whose evaluation fails is left out and counted."""
+    """Select the elements that meet the condition. Elements whose evaluation fails are omitted and counted."""
     assert step.data is not None
     condition = step.data["condition"]
     if condition == "":
@@ -92,7 +92,7 @@ def run_filter(step: Step, inputs: Sequence[Value], state: RunState, services: S
 
 
 def run_map(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """An expression's value or a field of each element; null where there is none."""
+    """Map each element to one of its fields or to an expression's value, or to null if there is none."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("map node needs at least 1 input")
@@ -130,7 +130,7 @@ def _values_of(items: list[Value], text: str, state: RunState) -> tuple[list[Val
 
 
 def run_reduce(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Replaces an accumulator by the value of an expression for each element; one without value leaves it."""
+    """Fold the array with an expression. A failed evaluation leaves the accumulator unchanged."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("reduce node needs at least 1 input")
@@ -162,7 +162,7 @@ def run_reduce(step: Step, inputs: Sequence[Value], state: RunState, services: S
 
 
 def run_find(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first element that meets the condition."""
+    """Find the first element that meets the condition."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("find node needs at least 1 input")
@@ -181,7 +181,7 @@ def run_find(step: Step, inputs: Sequence[Value], state: RunState, services: Ser
 
 
 def run_partition(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The elements that meet the condition, and the others (those whose evaluation fails among them)."""
+    """Split the elements by the condition. A failed evaluation counts as false."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("partition node needs at least 1 input")

@@ -1,10 +1,11 @@
-"""The interface between the engine and a step function.
+"""The interface between the engine and step functions.
 
-A step function is `def run(step, inputs, state, services) -> Value` (or `async def`, for steps that do
-I/O). It gets the decoded step, the results of its sources in edge order, the mutable state of the
-execution and the services of the process, and returns the step's result or raises StepFailed with the
-original's text (without the `error executing node <id>: ` prefix, which the engine adds). It never catches
-EngineCrash or LimitExceeded, never changes `inputs`, and has no side effect but those on `state`.
+A step function is `def run(step, inputs, state, services) -> Value`, or `async def` if it does I/O. It receives the
+decoded step, its sources' results in edge order, the execution's mutable state and the process's services.
+
+It returns the step's result, or raises `StepFailed` with the original engine's message. The engine adds the prefix
+`error executing node <id>: `. A step function never catches `EngineCrash` or `LimitExceeded`, never modifies `inputs`,
+and has no side effects except on `state`.
 """
 
 from __future__ import annotations
@@ -67,8 +68,8 @@ FIELD_KINDS = frozenset(
 class Field:
     """One field of a step's `data`.
 
-    `required` makes the loader refuse its absence with `missing required field: <name>`; null counts as
-    absent, and so does an empty list for the list kinds. An empty string does not.
+    If a `required` field is missing, loading fails with `missing required field: <name>`. Null counts as missing, and
+    so does an empty list for the list kinds. An empty string does not.
     """
 
     name: str
@@ -82,12 +83,12 @@ class Field:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One node of a workflow, decoded.
+    """A decoded step of a workflow.
 
-    `data` has every field of the type's table as a key, None where absent or null; in an `any` field
-    numbers are floats. `data` is None when the payload had no data: such a step fails when its turn comes.
-    `raw` is the data object as it stood in the payload (numbers as JSON read them), kept for
-    user-registered types and level 2.
+    `data` has a key for every field of the step type, with None for missing or null values. Numbers in `any` fields are
+    floats. If the definition has no data, `data` is None and the step fails when it runs.
+
+    `raw` is the data object exactly as parsed from JSON. It is used by user-registered types and by language version 2.
     """
 
     id: str
@@ -96,21 +97,20 @@ class Step:
     raw: Mapping[str, Any] | None = None
     policy: StepPolicy | None = None
     index: int = -1  # position in the payload
-    overrides_builtin: bool = (
-        False  # a loaded type has its name, to which the built-in one gives way (level 2)
-    )
+    # a user's type overrides the built-in one of this name (language version 2)
+    overrides_builtin: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Suspend:
-    """What a wait step returns from `wait`: the execution goes on when this is over."""
+    """The result of a step type's `wait` function, which describes what the execution waits for."""
 
     kind: str  # timer | signal | until | child
     duration_s: float | None = None
     until: float | None = None
     name: str | None = None
     data: Value = None
-    ask: ApprovalPrompt | None = None  # of an approval
+    ask: ApprovalPrompt | None = None  # the approval request, if any
 
 
 RunFunction = Callable[["Step", Sequence[Value], "RunState", "Services"], Value]
@@ -120,30 +120,31 @@ WaitFunction = Callable[["Step", Sequence[Value], "RunState", "Services"], Suspe
 
 @dataclass(frozen=True, slots=True)
 class StepParameters:
-    """What a function of the user's takes, for who checks a workflow before it runs; see thaiyyal/step_types.py."""
+    """The signature of a user's step function, used to validate workflows. See thaiyyal/step_types.py."""
 
-    inputs: str  # none | first | all: how much of what comes by edges
-    input_field: str  # the field of `data` that the first parameter is where no edge leads; "": none
+    inputs: str  # which edge inputs it takes: none | first | all
+    input_field: str  # the `data` field used as the first argument if there is no incoming edge, or ""
     input_optional: bool
     fields: tuple[str, ...]  # the other parameters
-    others: bool  # it may look at fields of any name
-    required: tuple[str, ...] = ()  # of `fields`
-    schema: dict[str, Any] = field(default_factory=dict, compare=False)  # of its data; {}: not known
+    others: bool  # whether it accepts arbitrary other fields
+    required: tuple[str, ...] = ()  # a subset of `fields`
+    schema: dict[str, Any] = field(default_factory=dict, compare=False)  # schema of `data`; empty if unknown
     result: dict[str, Any] = field(default_factory=dict, compare=False)
-    code: tuple[str, ...] = ()  # the fields that have Code
-    connection: str = ""  # the type that it takes
+    code: tuple[str, ...] = ()  # the fields of type `Code`
+    connection: str = ""  # the connection type that it requires
     repeatable: bool = False
 
 
 @dataclass(frozen=True)
 class StepType:
-    """A type of step.
+    """The definition of a step type.
 
-    `data_name` is the name of the original's Go struct, such as `NumberData`; error texts show it.
-    `check` gets the decoded data after the field checks and raises ValueError with the original's text.
-    `wait` (effect "wait" only) is called first; None means there is nothing to wait for. After the wait
-    `run` makes the result; `state.resumed` then holds the value that ended it.
-    `parameters` only has a type whose function is the user's.
+    - `data_name` is the original engine's Go struct name, such as `NumberData`. It appears in error messages.
+    - `check` validates the decoded data after the field checks. It raises `ValueError` with the original engine's
+      message.
+    - `wait` (only for the effect "wait") is called first, and returns None if there is nothing to wait for. After the
+      wait, `run` produces the result, and `state.resumed` holds the value that ended the wait.
+    - `parameters` is set only for user-defined types.
     """
 
     name: str
@@ -156,7 +157,7 @@ class StepType:
     needs_data: bool = True
     levels: tuple[int, ...] = (1, 2)
     parameters: StepParameters | None = None
-    package: str = ""  # `name==version` of the one that it is of
+    package: str = ""  # `name==version` of the package that provides it
     is_async: bool = field(init=False)
 
     def __post_init__(self) -> None:
@@ -170,10 +171,10 @@ class StepType:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The level-1 settings (FORMAT section 13); 0 means no limit where the table says so."""
+    """The settings of language version 1. FORMAT section 13 says for which of them 0 means no limit."""
 
     max_execution_time_ns: int = 300_000_000_000
-    max_node_execution_time_ns: int = 30_000_000_000  # never checked by the original
+    max_node_execution_time_ns: int = 30_000_000_000  # never checked by the original engine
     max_iterations: int = 1000  # never checked
     max_nodes: int = 1000  # never checked
     max_edges: int = 10_000  # never checked
@@ -196,10 +197,9 @@ class Settings:
 
     @classmethod
     def from_config(cls, config: Mapping[str, Any]) -> Settings:
-        """Settings from names and values as configuration files write them: durations as text, lists as
-        lists.
+        """Build settings from configuration file values, converting duration strings and lists.
 
-        Raises ValueError for an unknown name or a duration that cannot be read.
+        Raises `ValueError` for an unknown name or an invalid value.
         """
         values: dict[str, Any] = {}
         for name, value in config.items():
@@ -222,9 +222,7 @@ class Settings:
 
 @dataclass(frozen=True, slots=True)
 class HttpRequest:
-    """A request that a step wants made. The client applies the address rules of `settings` after name
-    resolution.
-    """
+    """An HTTP request from a step. The client applies the address rules of `settings` after DNS resolution."""
 
     method: str
     url: str
@@ -235,30 +233,31 @@ class HttpRequest:
     redirects_max: int = 10
     response_bytes_max: int = 10_485_760
     strict: bool = False
-    """Level 2: what RFC 3986 has no place for is encoded in queries too, and error texts show no query."""
+    """Whether to percent-encode queries per RFC 3986 too, and omit them from errors (language version 2)."""
     connection: str = ""
-    """The tenant's, that it is made by. Then `settings` let private addresses pass, and the node judges each hop."""
+    """The tenant connection to use, if any. `settings` then allow private addresses, and the node checks each hop."""
 
 
 @dataclass(frozen=True, slots=True)
 class HttpResponse:
-    """An answer. Header names are in lower case; `body` is decompressed and within the request's bound."""
+    """An HTTP response. Header names are lowercase. `body` is decompressed and within the request's size limit."""
 
     status: int
-    headers: Mapping[str, str]  # lines of one name are joined by commas
+    headers: Mapping[str, str]  # repeated headers are joined with commas
     body: bytes
     cookies: tuple[str, ...] = ()  # the `Set-Cookie` lines, which may hold commas themselves
-    method: str = ""  # of the request that was answered, behind redirects
+    method: str = ""  # method of the final request, after redirects
     url: str = ""
     redirects: int = 0
-    version: str = ""  # of HTTP
+    version: str = ""  # HTTP version
 
 
 class HttpFailed(Exception):
-    """No answer: network, name, address rule, redirect, time or size. `text` is the original's wording.
-    `code`: of the step's error, where it is not that of every failed request.
+    """A request produced no usable response: a network, DNS, address rule, redirect, timeout or size error.
 
-    `in_doubt` is False only if the client knows that it sent no part of the request."""
+    `text` uses the original engine's wording. `code`, if set, replaces the step's default error code. `in_doubt` is
+    False only if the client knows that it sent no part of the request.
+    """
 
     def __init__(self, text: str, *, retryable: bool = True, code: str = "", in_doubt: bool = True) -> None:
         super().__init__(text)
@@ -270,7 +269,7 @@ class HttpFailed(Exception):
 
 @dataclass(frozen=True, slots=True)
 class NamedClient:
-    """What the node's operator set for one named client: `http` steps that name it build on it and never see it."""
+    """The base URL and headers of a configured HTTP connection. `http` steps use it by name and cannot read it."""
 
     base_url: str
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)  # may hold secrets
@@ -278,7 +277,7 @@ class NamedClient:
 
 class HttpClient(Protocol):
     async def __call__(self, request: HttpRequest) -> HttpResponse:
-        """Make the request. Raises HttpFailed when there is no usable answer."""
+        """Send the request. Raises `HttpFailed` if there is no usable response."""
 
 
 def _no_clock() -> datetime:
@@ -287,54 +286,54 @@ def _no_clock() -> datetime:
 
 @dataclass(frozen=True, slots=True)
 class Services:
-    """What a process lends to step functions. The default lends nothing: no clock, no network."""
+    """The services that a process provides to step functions. By default, there is no clock and no network."""
 
     settings: Settings = field(default_factory=Settings)
-    now: Callable[[], datetime] = _no_clock  # aware
+    now: Callable[[], datetime] = _no_clock  # timezone-aware
     http: HttpClient | None = None
-    step_types: Mapping[str, StepType] = field(
-        default_factory=dict
-    )  # user-registered, beside the built-in ones
-    timezone: Any = UTC  # zone in which level 1 shows times
-    http_clients: Mapping[str, NamedClient] = field(default_factory=dict)  # level 2, by name
+    # user-registered types only
+    step_types: Mapping[str, StepType] = field(default_factory=dict)
+    timezone: Any = UTC  # used by language version 1 to format times
+    http_clients: Mapping[str, NamedClient] = field(default_factory=dict)  # by name (language version 2)
     sleep: Callable[[float], Awaitable[None]] = asyncio.sleep  # seconds
-    secrets: Mapping[str, Any] | None = field(
-        default=None, repr=False
-    )  # of the steps that run, texts or objects; None: not to be had
+    # strings or objects for the running steps; None if unavailable
+    secrets: Mapping[str, Any] | None = field(default=None, repr=False)
     ask_secret: Callable[[str, str], Awaitable[Any]] | None = None
-    """(step id, name) -> a secret that was not known to be needed; None: there is none. Raises StepFailed."""
+    """Fetches a secret on demand by (step id, name). Returns None if it does not exist. Raises `StepFailed`."""
     ask_client: Callable[[str, str], Awaitable[NamedClient | None]] | None = None
-    """(step id, name) -> the tenant's connection of type http; None: there is none. Raises StepFailed."""
+    """Fetches a tenant's HTTP connection by (step id, name). Returns None if there is none. Raises `StepFailed`."""
     link: SignedLinkFactory | None = field(default=None, repr=False)
     call_package: Callable[[Step, Sequence[Value]], Awaitable[Value]] | None = None
-    """(step with its evaluated data, inputs) -> the result of a package's step. Raises StepFailed."""
+    """Runs a package's step, given the step with its evaluated data and the inputs. Raises `StepFailed`."""
     ask_tables: Callable[[str, Mapping[str, Any]], Awaitable[Mapping[str, Any]]] | None = None
-    """(step id, {sql, query, params}) -> as `POST /v1/analytics/sql` answers. Raises StepFailed."""
+    """Runs an analytics query, given (step id, {sql, query, params}).
+
+    The result has the format of `POST /v1/analytics/sql`. Raises `StepFailed`.
+    """
     redactor: ConditionRedactor | None = field(default=None, repr=False)
-    """Of a task with breakpoints; None: their conditions may see all of it."""
+    """Redacts the data that breakpoint conditions see. None means that they see everything."""
     digests_inputs: bool = False
-    """The result of a task that ends with a read has, as its `usage`, the digest of what that step has asked for."""
+    """Whether a task that ends with a read step reports a digest of that step's request as its `usage`."""
     is_write_cancelled: Callable[[], bool] | None = None
     """Returns whether the execution was cancelled during the current task. The task's write is then not started."""
     filled_texts: dict[str, Any] | None = field(default=None, repr=False)
     """If set, it receives the `FilledTexts` of each step that builds a message, by step ID."""
 
     def rng(self, execution_id: str, step_id: str) -> random.Random:
-        """Randomness of one step of one execution: the same on every attempt."""
+        """Return a random generator seeded by the execution and the step, so every attempt gets the same values."""
         seed = hashlib.sha256(f"{execution_id}\0{step_id}".encode("utf-8", "surrogatepass")).digest()
-        return random.Random(seed)  # noqa: S311 - what a workflow asks for
+        return random.Random(seed)  # noqa: S311 - must be reproducible
 
 
 # --- the state of an execution ----------------------------------------------------------------------------
 
 
 class RunState:
-    """Mutable state of one execution while a runner has it. Owned by the engine; step functions change it
-    in place.
+    """The mutable state of an execution in a runner. The engine owns it, and step functions modify it in place.
 
-    `results` holds the results of finished steps by id (all of them in a local run; in a segment those
-    that the segment needs), `inputs` those of the execution. What encode() has is the shared state and
-    travels as its blob.
+    `results` maps the ids of finished steps to their results. A local run has all of them, and a segment only those
+    that it needs. `inputs` holds the execution's inputs. The fields that `encode` serializes form the shared state,
+    which is passed on as a blob.
     """
 
     __slots__ = (
@@ -368,12 +367,12 @@ class RunState:
         self.context_vars: dict[str, Value] = {}
         self.context_consts: dict[str, Value] = {}
         self.context: dict[str, Value] = {}  # constants overlaid by variables; see set_context
-        self.inputs: Mapping[str, Value] = {}  # those of the execution, whatever `context` has become
+        self.inputs: Mapping[str, Value] = {}  # the execution's inputs, unaffected by changes to `context`
         self.http_calls = 0
         self.executions = 0  # steps run so far
         self.resumed: Value = None
-        self.given: Mapping[str, Value] = {}  # of a trial: what steps give in place of running
-        self.loop: dict[str, Value] | None = None  # level 2, in a loop body: {item, index, outer}
+        self.given: Mapping[str, Value] = {}  # mock results by step, in a test run
+        self.loop: dict[str, Value] | None = None  # {item, index, outer} in a loop body (language version 2)
         self.warnings: set[str] = set()  # The engine logs these messages when the current step ends.
 
     def set_context(self, name: str, value: Value, *, constant: bool) -> None:
@@ -387,7 +386,7 @@ class RunState:
         self.context[name] = value
 
     def encode(self) -> bytes:
-        """The shared state without results, as an opaque blob."""
+        """Serialize the shared state, without results, as an opaque blob."""
         return codec.encode(
             [
                 self.variables,
@@ -402,9 +401,7 @@ class RunState:
         )
 
     def decode(self, blob: bytes) -> None:
-        """Take over the shared state of `blob`; results stay as they are. Raises CodecError for a damaged
-        blob.
-        """
+        """Load the shared state from `blob`, leaving the results unchanged. Raises `CodecError` if it is corrupt."""
         fields = codec.decode(blob)
         if type(fields) is not list or len(fields) < 8:
             raise codec.CodecError("the shared state of the execution is damaged")

@@ -1,7 +1,7 @@
-"""Letter case and white space as the original engine sees them (Go's `unicode`, `strings` and x/text `cases`).
+"""Case conversion and whitespace handling compatible with Go's `unicode`, `strings` and x/text `cases`.
 
-Python's own `str.upper` and friends use the full Unicode mappings (`ß` -> `SS`, final sigma); the original maps code
-point by code point with the simple ones. Nothing here knows of steps.
+Python's string methods use the full Unicode mappings (`ß` -> `SS`, final sigma). The original engine applies the simple
+mapping to each code point.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import unicodedata
 
-# What Go's unicode.IsSpace accepts. Python's str.isspace also takes U+001C..U+001F, Go does not.
+# The characters of Go's unicode.IsSpace. Python's str.isspace also includes U+001C..U+001F.
 SPACE = (
     "\t\n\v\f\r \x85\xa0\u1680" + "".join(map(chr, range(0x2000, 0x200B))) + "\u2028\u2029\u202f\u205f\u3000"
 )
@@ -18,8 +18,8 @@ _FIELDS = re.compile(f"[^{SPACE}]+")
 _MID_WORD = frozenset(
     "':.\u00b7\u0387\u055f\u05f4\u2018\u2019\u2024\u2027\ufe13\ufe52\ufe55\uff07\uff0e\uff1a"
 )
-# Characters that UAX #29 takes otherwise than their category says: letters that each stand alone (Thai, Chinese,
-# Hiragana), and signs that belong to the word (modifier letters, Armenian marks, the narrow no-break space).
+# Characters whose UAX #29 word breaking differs from their category: letters that each form a word (Thai, Chinese,
+# Hiragana), and symbols that are part of a word (modifier letters, Armenian punctuation, the narrow no-break space).
 _WORD_BREAK_EXCEPTIONS = re.compile(
     "[\u02c2-\u02c5\u02d2-\u02d7\u02de-\u02df\u02e5-\u02eb\u02ed\u02ef-\u02ff\u055a-\u055c\u055e\u058a"
     "\u05f3\u066b\u0e01-\u0e30\u0e32-\u0e33\u0e40-\u0e46\u0e81-\u0eb0\u0eb2-\u0eb3\u0ebd-\u0ec6"
@@ -35,35 +35,36 @@ _WORD_BREAK_EXCEPTIONS = re.compile(
 
 
 def trim_space(text: str) -> str:
-    """`strings.TrimSpace`."""
+    """Strip surrounding whitespace like Go's `strings.TrimSpace`."""
     return text.strip(SPACE)
 
 
 def fields(text: str) -> list[str]:
-    """`strings.Fields`: the runs of characters that are not white space."""
+    """Split on whitespace like Go's `strings.Fields`."""
     return _FIELDS.findall(text)
 
 
 def upper(text: str) -> str:
-    """`strings.ToUpper`: the simple mapping of each code point (`ß` and `ﬁ` stay)."""
+    """Uppercase each code point like Go's `strings.ToUpper`, which leaves `ß` and `ﬁ` unchanged."""
     return text.upper() if text.isascii() else "".join(map(_upper_char, text))
 
 
 def lower(text: str) -> str:
-    """`strings.ToLower`: the simple mapping of each code point (no final sigma, `İ` becomes `i`)."""
+    """Lowercase each code point like Go's `strings.ToLower`. There is no final sigma, and `İ` becomes `i`."""
     return text.lower() if text.isascii() else "".join(map(_lower_char, text))
 
 
 def inverse(text: str) -> str:
-    """Upper-case letters lowered and lower-case ones raised; title-case ones (`ǅ`) stay."""
+    """Swap uppercase and lowercase letters. Titlecase letters such as `ǅ` are unchanged."""
     return text.swapcase() if text.isascii() else "".join(map(_inverse_char, text))
 
 
 def title(text: str) -> str:
-    """Lowers everything, then gives the first cased letter of each word its (full) title form.
+    """Lowercase the text, then apply the full titlecase mapping to each word's first cased letter.
 
-    Words end as in UAX #29 as far as x/text's title caser looks: letters, digits and connectors belong to a word, one
-    of `' . :` and their kin does not end it, two in a row do, anything else does. So `3rd` becomes `3Rd`.
+    Word boundaries follow the part of UAX #29 that x/text implements. Letters, digits and connectors are part of a
+    word, and so is a single mid-word character such as `'`, `.` or `:`. Two of those in a row, or any other character,
+    end the word. `3rd` therefore becomes `3Rd`.
     """
     pieces: list[str] = []
     in_word = was_mid = False
@@ -83,9 +84,10 @@ def title(text: str) -> str:
 
 
 def camel(text: str) -> str:
-    """First word lower, the others with a raised first *byte*, white space dropped; blank text as it is.
+    """Convert to camelCase, dropping whitespace. Blank text is returned unchanged.
 
-    The original raises the first byte, so a non-ASCII initial comes out broken: `élan` -> `Ã\\ufffdlan`.
+    Like the original engine, this uppercases the first *byte* of each word after the first, which corrupts a non-ASCII
+    initial: `élan` -> `Ã\\ufffdlan`.
     """
     words = fields(text)
     if not words:
@@ -104,9 +106,8 @@ def _upper_char(char: str) -> str:
     uppercased = char.upper()
     if len(uppercased) == 1:
         return uppercased
-    titled = (
-        char.title()
-    )  # of the letters with a longer upper form, only those with iota subscript have a simple one
+    # if the full mapping expands, only letters with iota subscript have a simple one
+    titled = char.title()
     return titled if len(titled) == 1 else char
 
 

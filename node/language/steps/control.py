@@ -1,5 +1,8 @@
-"""Branching, loops and the flow helpers. None of them controls another step at level 1: edges do, by the shape of a
-result (`path`, `output_path`, `true_path` …)."""
+"""Steps for branching, loops and flow control.
+
+In language version 1, no step controls another directly. Edges select the branch, based on result fields such as
+`path`, `output_path` and `true_path`.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ from node.language.values import StringSlice, Value, type_name
 
 
 def run_condition(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first input with whether it meets the condition. A condition that cannot be evaluated is no error."""
+    """Return the first input and whether it meets the condition. An evaluation error does not fail the step."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("condition node needs at least 1 input")
@@ -46,7 +49,7 @@ def run_condition(step: Step, inputs: Sequence[Value], state: RunState, services
 
 
 def run_switch(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first case whose condition holds, else the default; a condition that cannot be evaluated does not hold."""
+    """Select the first case whose condition is true, or the default. An evaluation error counts as false."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("switch node requires at least one input")
@@ -94,7 +97,7 @@ def _check_switch(data: Mapping[str, Any]) -> None:
 
 
 def run_for_each(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Counts the elements of the first input. Nothing runs per element at level 1."""
+    """Count the elements of the first input. Language version 1 runs nothing per element."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("for_each node needs at least 1 input")
@@ -111,7 +114,10 @@ def run_for_each(step: Step, inputs: Sequence[Value], state: RunState, services:
 
 
 def run_while_loop(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Checks a simple condition on a value that never changes: false at once, or too many iterations."""
+    """Check a simple condition on the first input.
+
+    The value never changes, so the loop either ends immediately or exceeds its iteration limit.
+    """
     assert step.data is not None
     if not inputs:
         raise StepFailed("while_loop node needs at least 1 input")
@@ -128,7 +134,10 @@ def run_while_loop(step: Step, inputs: Sequence[Value], state: RunState, service
 
 
 def run_parallel(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """A list of the inputs. A limit of 0 hangs the original and a negative one kills it; both are errors here."""
+    """Collect the inputs in a list.
+
+    The concurrency limit must be positive. The original engine hangs on 0 and crashes on a negative value.
+    """
     assert step.data is not None
     if not inputs:
         raise StepFailed("parallel node requires at least one input")
@@ -141,7 +150,7 @@ def run_parallel(step: Step, inputs: Sequence[Value], state: RunState, services:
 
 
 def run_join(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The inputs that are there; nothing is waited for."""
+    """Combine the available inputs, without waiting for others."""
     assert step.data is not None
     strategy = step.data["join_strategy"]
     match "all" if strategy is None else strategy:
@@ -161,7 +170,7 @@ def run_join(step: Step, inputs: Sequence[Value], state: RunState, services: Ser
 
 
 def run_split(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first input under the name of each path. The paths are no output ports."""
+    """Return the first input under each path name. The paths are not output ports."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("split node requires at least one input")
@@ -178,13 +187,13 @@ def _delay_ns(step: Step) -> int:
 
 
 def wait_delay(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend | None:
-    """The wait of a delay; none for zero and negative durations."""
+    """Return the timer of a delay step, or None if the duration is zero or negative."""
     nanoseconds = _delay_ns(step)
     return Suspend("timer", duration_s=nanoseconds / 1e9) if nanoseconds > 0 else None
 
 
 def run_delay(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first input (null without one), after the wait."""
+    """Return the first input, or null if there is none, after the delay has elapsed."""
     assert step.data is not None
     _delay_ns(step)
     return {"value": inputs[0] if inputs else None, "duration": step.data["duration"], "delayed": True}

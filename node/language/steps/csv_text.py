@@ -1,7 +1,7 @@
-"""CSV as Go's `encoding/csv` reads and writes it, with its error texts.
+"""Reads and writes CSV like Go's `encoding/csv`, including its error messages.
 
-The standard library's `csv` is no help here: it repairs what Go refuses (bare quotes, rows of another length), and the
-original's answers and error positions depend on the refusals.
+Python's `csv` module is unsuitable because it accepts input that Go rejects, such as bare quotes and rows of different
+lengths. The original engine's results and error positions depend on those rejections.
 """
 
 from __future__ import annotations
@@ -12,11 +12,14 @@ from .casing import SPACE
 
 
 class CsvError(ValueError):
-    """The text is no CSV by Go's rules; the message is Go's."""
+    """The text is not valid CSV by Go's rules. The message matches Go's."""
 
 
 def read_csv(text: str, delimiter: str) -> list[list[str]]:
-    """Rows of `text`: RFC 4180 quotes, leading space of a field dropped, blank lines skipped, rows of equal length."""
+    """Parse `text` into rows of equal length, with RFC 4180 quoting.
+
+    Blank lines and the leading whitespace of each field are skipped.
+    """
     records: list[list[str]] = []
     lines = _lines(text)
     number = 0
@@ -33,13 +36,16 @@ def read_csv(text: str, delimiter: str) -> list[list[str]]:
 
 
 def is_delimiter(char: str) -> bool:
-    """Whether Go's reader and writer take `char` between fields."""
+    """Return whether Go accepts `char` as a field delimiter."""
     return char not in ('"', "\r", "\n", "\0", "\ufffd")
 
 
 def write_row(row: Sequence[str], delimiter: str) -> str:
-    """One line, with its line end. A field is quoted if it holds a delimiter, quote or line end, starts with white
-    space, or is `\\.` (which ends the data of a PostgreSQL COPY)."""
+    """Format one row, including the newline.
+
+    A field is quoted if it contains a delimiter, quote or line break, starts with whitespace, or is `\\.` (the
+    end-of-data marker of PostgreSQL's COPY).
+    """
     return delimiter.join(_quote_field(field, delimiter) for field in row) + "\n"
 
 
@@ -63,7 +69,7 @@ def _lines(text: str) -> list[str]:
 
 
 def _parse_record(lines: list[str], number: int, delimiter: str) -> tuple[list[str], int]:
-    """Parses the record that starts at lines[number]; returns it and the number of the line after it."""
+    """Return the record that starts at `lines[number]`, and the index of the next line."""
     record: list[str] = []
     start, line, position = number, lines[number], 0
     while True:

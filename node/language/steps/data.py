@@ -1,4 +1,4 @@
-"""`parse` (text to data) and `format` (data to text)."""
+"""The steps `parse` (text to data) and `format` (data to text)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from node.language.values import MapSlice, Value, json_form, parse_float, text_f
 
 
 def run_parse(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Data of the first input's text, read as JSON, CSV, TSV, YAML or XML, or as what it looks like."""
+    """Parse the first input as JSON, CSV, TSV, YAML or XML. By default, the format is detected."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("parse node requires input")
@@ -48,7 +48,7 @@ def _source_text(value: Value) -> str:
         return text_form(value)
     try:
         return json_form(value)
-    except ValueError:  # a NaN inside; the original falls back likewise
+    except ValueError:  # it contains NaN; the original engine has the same fallback
         return text_form(value)
 
 
@@ -73,7 +73,7 @@ def _detect_format(text: str) -> str:
 
 
 def parse_json(text: str) -> Value:
-    """The first JSON value of `text`; before that, a bare word or any float that Go reads (`inf`, `1_000`)."""
+    """Parse a bare literal, a float in Go's syntax (`inf`, `1_000`), or else the first JSON value of `text`."""
     trimmed = trim_space(text)
     if trimmed in _LITERALS:
         return _LITERALS[trimmed]
@@ -125,7 +125,7 @@ _LITERALS: dict[str, Value] = {"true": True, "false": False, "null": None}
 
 
 def parse_cell(text: str) -> Value:
-    """A cell of CSV, YAML or XML: empty text, true, false, null, a float, or the trimmed text."""
+    """Parse a CSV, YAML or XML scalar as a boolean, null or float. Otherwise return the trimmed text."""
     trimmed = trim_space(text)
     if not trimmed:
         return ""
@@ -139,7 +139,7 @@ def parse_cell(text: str) -> Value:
 
 
 def run_format(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first input as JSON, CSV or TSV text."""
+    """Format the first input as JSON, CSV or TSV."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("format node requires input")
@@ -159,7 +159,7 @@ def run_format(step: Step, inputs: Sequence[Value], state: RunState, services: S
 
 
 def _first_byte(text: str | None) -> str:
-    """The first byte of a text as a character: what the original makes of a delimiter."""
+    """Return the text's first byte as a character, which is how the original engine reads a delimiter."""
     return chr(text[0].encode("utf-8", "replace")[0]) if text else ""
 
 

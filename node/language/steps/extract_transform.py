@@ -1,4 +1,4 @@
-"""`extract` (fields of an object) and `transform` (objects to arrays and back)."""
+"""The steps `extract` (select fields of an object) and `transform` (convert between objects and arrays)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from node.language.values import NilSlice, Value, type_name
 
 
 def run_extract(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """One field with its name, or an object of those named fields that exist. No paths."""
+    """Return one field with its name, or an object of the listed fields that exist. Paths are not supported."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("extract node requires input")
@@ -31,7 +31,10 @@ def _check_extract(data: Mapping[str, Any]) -> None:
 
 
 def run_transform(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Keys and values come sorted by key; the original gives them in random order."""
+    """Convert between objects and arrays.
+
+    Keys and values are sorted by key, whereas the original engine returns them in random order.
+    """
     assert step.data is not None
     if not inputs:
         raise StepFailed("transform node requires input")

@@ -1,6 +1,4 @@
-"""Small pieces of Go that results and error texts depend on: 64-bit integers, quoted strings, the stable
-sort.
-"""
+"""Go behaviour that results and error messages depend on: 64-bit integers, quoting and stable sorting."""
 
 from __future__ import annotations
 
@@ -13,14 +11,12 @@ _T = TypeVar("_T")
 
 
 def go_int(number: float) -> int:
-    """`int(number)` of a float64 on amd64: truncated; what does not fit, NaN included, becomes the smallest
-    int.
-    """
+    """Truncate a float64 like Go's `int(number)` on amd64. NaN and out-of-range values become `INT_MIN`."""
     return int(number) if -(2.0**63) <= number < 2.0**63 else INT_MIN
 
 
 def wrap_int64(number: int) -> int:
-    """The int64 that Go's arithmetic leaves of a result that may not fit."""
+    """Wrap `number` into the int64 range, like an overflow in Go."""
     return (number + 2**63) % 2**64 - 2**63
 
 
@@ -38,7 +34,7 @@ _ESCAPES = {
 
 
 def go_quote(text: str) -> str:
-    """`%q`: the text as a Go string literal."""
+    """Return the text as a Go string literal, like `%q`."""
     return '"' + "".join(map(_quoted_char, text)) + '"'
 
 
@@ -54,7 +50,7 @@ def _quoted_char(char: str) -> str:
 
 
 def go_time_quote(text: str) -> str:
-    """As package `time` quotes what it cannot read: whatever is no printable ASCII by its bytes."""
+    """Quote text like the parse errors of Go's `time` package, which escape control and non-ASCII bytes."""
     return '"' + "".join(map(_quoted_time_char, text)) + '"'
 
 
@@ -68,10 +64,10 @@ _BLOCK = 20  # Go's sort.SliceStable: insertion sort of blocks of 20, then merge
 
 
 def stable_sort(items: list[_T], less: Callable[[_T, _T], bool]) -> None:
-    """Go's `sort.SliceStable`, step by step.
+    """Sort in place with exactly the algorithm of Go's `sort.SliceStable`.
 
-    For a `less` that is a strict weak order any stable sort gives this result. For one that is not (values of
-    mixed types, NaN) only the same comparisons in the same order do.
+    Any stable sort gives the same result if `less` is a strict weak order. With mixed types or NaN it is not, and the
+    result depends on the exact sequence of comparisons.
     """
     count = len(items)
     block = _BLOCK
@@ -92,7 +88,7 @@ def _insertion_sort(items: list[_T], start: int, end: int, less: Callable[[_T, _
 
 
 def _merge(items: list[_T], low: int, middle: int, high: int, less: Callable[[_T, _T], bool]) -> None:
-    """Merges items[low:middle] and items[middle:high] in place (Kim and Kutzner's SymMerge, as Go has it)."""
+    """Merge `items[low:middle]` and `items[middle:high]` in place, with Go's SymMerge (Kim and Kutzner)."""
     if middle - low == 1:
         left, right = middle, high
         while left < right:

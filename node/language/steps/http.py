@@ -1,4 +1,4 @@
-"""The http step of level 1: GET of a fixed URL. The request itself is made by the client in Services."""
+"""The `http` step of language version 1, which sends a GET to a fixed URL through `Services.http`."""
 
 from __future__ import annotations
 
@@ -25,10 +25,9 @@ from node.language.values import Value
 
 
 async def run_http(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """JSON (numbers as json.Number) or the text of a 2xx answer; any other answer is a failure.
+    """Return a 2xx response as JSON (with `json.Number` numbers) or text. Any other status fails the step.
 
-    A named client (`http_client_uid`) follows the same address rules as the default one; in the original an
-    unknown name switches them off.
+    The address rules also apply when `http_client_uid` is set. In the original engine, an unknown value disables them.
     """
     assert step.data is not None
     settings = services.settings
@@ -68,7 +67,7 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
 
 
 def response_value(response: HttpResponse, now: Callable[[], datetime]) -> Value:
-    """The value of an answer. Raises StepFailed for a status that is not 2xx and for JSON that is none."""
+    """Convert a response to a step result. Raises `StepFailed` for a non-2xx status or invalid JSON."""
     if not 200 <= response.status < 300:
         retryable = response.status in (408, 425, 429) or response.status >= 500
         raise StepFailed(
@@ -93,7 +92,7 @@ def response_value(response: HttpResponse, now: Callable[[], datetime]) -> Value
 
 
 def _declares_json(content_type: str) -> bool:
-    media_type = re.split("[;,]", content_type)[0].strip().lower()  # of several lines the first counts
+    media_type = re.split("[;,]", content_type)[0].strip().lower()  # a repeated header uses its first value
     return media_type == "application/json" or (
         media_type.startswith("application/") and media_type.endswith("+json")
     )

@@ -1,4 +1,4 @@
-"""Steps that bring values in (constants) and steps that pass them through for display."""
+"""Steps that produce constants, and steps that pass values through for display."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ def _constant(name: str, field: str, kind: str, data_name: str) -> StepType:
 
 
 def run_visualization(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first input, unchanged."""
+    """Return the first input unchanged."""
     if not inputs:
         raise StepFailed("visualization needs at least 1 input")
     return inputs[0]
 
 
 def run_renderer(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first input, unchanged; null without one."""
+    """Return the first input unchanged, or null if there is none."""
     return inputs[0] if inputs else None
 
 

@@ -1,7 +1,6 @@
-"""JSON text as Go's `json.Decoder` reads it: the first value of the text, with Go's error texts.
+"""Decodes the first JSON value of a text like Go's `json.BackupDecoder`, including its error messages.
 
-The standard library's decoder does the work; only when it refuses is the text scanned again, for the words
-that Go would have used.
+The standard library does the decoding. Only invalid text is scanned a second time, to produce Go's error message.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ def _reject_constant(name: str) -> Any:
 
 def _float_or_text(text: str) -> float | str:
     number = float(text)
-    return text if number - number != 0.0 else number  # out of range: the original keeps the text
+    return text if number - number != 0.0 else number  # out of range: the original engine returns the text
 
 
 def _integer_or_float(text: str) -> float | int | str:
@@ -54,18 +53,18 @@ _NUMBERS = json.JSONDecoder(parse_float=JsonNumber, parse_int=JsonNumber, parse_
 _LEVEL2 = json.JSONDecoder(parse_int=_integer_or_text)
 
 _ACCEPTED: Final = "invalid value"
-"""What `error_text` says of a text that the scanner would take."""
+"""The result of `error_text` for text that Go's scanner accepts."""
 
 
 def decode_floats(text: str) -> Value:
-    """The first JSON value of `text`, numbers as float64; one beyond float64 stays as its text."""
+    """Decode the first JSON value of `text`, with float64 numbers. Out-of-range numbers become strings."""
     return _decode(text, _FLOATS.raw_decode)
 
 
 def decode_exact(text: str, decoder: json.JSONDecoder = _EXACT) -> Value:
-    """The value of a text that is one JSON value, as level 2 has it; a number beyond float64 stays its text.
+    """Decode a complete JSON document for language version 2. Numbers beyond float64 become strings.
 
-    Raises ValueError, which is a JSONDecodeError where a place is to blame, and RecursionError.
+    Raises `RecursionError` or `ValueError`, which is a `JSONDecodeError` if the error has a position.
     """
     value = decoder.decode(text)
     value = from_json(value) if '"$' in text else value
@@ -90,22 +89,22 @@ def counting_decoder(on_number: Callable[[], None]) -> json.JSONDecoder:
 
 
 def decode_numbers(text: str) -> Value:
-    """The first JSON value of `text`, numbers as json.Number."""
+    """Decode the first JSON value of `text`, with numbers as `json.Number`."""
     return _decode(text, _NUMBERS.raw_decode)
 
 
 def decode_whole(text: str) -> Value:
-    """The value of a text that is one JSON value, as level 2 reads it (from_json). A whole number with more digits than
-    a number may have stays its text; one with a fraction or an exponent that is beyond float64 is infinite.
+    """Decode a complete JSON document for language version 2, using `from_json`.
 
-    Raises ValueError, RecursionError.
+    An integer with too many digits becomes a string. A number with a fraction or exponent that exceeds float64 becomes
+    infinite. Raises `ValueError` or `RecursionError`.
     """
     value = from_json(_LEVEL2.decode(text))
     return _replace_surrogates(value) if _SURROGATE_ESCAPE.search(text) else value
 
 
 def is_json(text: str) -> bool:
-    """Whether the whole text is one JSON value whose numbers fit into float64."""
+    """Return whether the whole text is a single JSON value."""
     try:
         _value, end = _FLOATS.raw_decode(text)
     except (ValueError, RecursionError):
@@ -124,7 +123,7 @@ def _decode(text: str, raw_decode: Callable[[str], tuple[Any, int]]) -> Value:
     if text[0] in "-0123456789" and text[end : end + 1] in (".", "e", "E"):
         refusal = error_text(text)
         if refusal != _ACCEPTED:
-            raise JsonError(refusal)  # a number cut short, of which the decoder took the first part
+            raise JsonError(refusal)  # an incomplete number, whose valid prefix the decoder accepted
     if _SURROGATE_ESCAPE.search(text):
         value = _replace_surrogates(value)
     return value
@@ -142,7 +141,7 @@ def _replace_surrogates(value: Value) -> Value:
 
 
 def error_text(text: str) -> str:
-    """What Go's decoder says of a text that does not start with a JSON value."""
+    """Return Go's error message for text that does not start with a JSON value."""
     try:
         _scan(text.encode("utf-8", "replace"))
     except JsonError as error:
@@ -151,7 +150,7 @@ def error_text(text: str) -> str:
 
 
 def _scan(data: bytes) -> None:
-    """Walks over the first value byte by byte as Go's scanner does. Raises JsonError where that stops."""
+    """Scan the first value byte by byte, and raise `JsonError` wherever Go's scanner would fail."""
     position, open_brackets, expecting = 0, bytearray(), "value"
     while True:
         while position < len(data) and data[position] in _SPACE:

@@ -13,7 +13,7 @@ from node.language.steps.arithmetic import FLOATS, Arithmetic
 from node.language.steps.base import EvalError, Field, RunState, Services, Step, StepFailed, StepType
 from node.language.values import Value, byte_len
 
-repeat_bytes_max: Final = codec.size_max  # a longer text could not be passed on; the original dies of it
+repeat_bytes_max: Final = codec.size_max  # longer text cannot be passed on, and crashes the original engine
 
 
 def run_operation(
@@ -23,7 +23,10 @@ def run_operation(
     services: Services,
     arithmetic: Arithmetic = FLOATS,
 ) -> Value:
-    """Arithmetic on the first two inputs, which must be numbers: at level 1 float64 (no int, no numeric text)."""
+    """Apply an arithmetic operation to the first two inputs, which must be numbers.
+
+    Language version 1 accepts only float64, not ints or numeric strings.
+    """
     assert step.data is not None
     if len(inputs) < 2:
         raise StepFailed(f"operation needs 2 inputs, got {len(inputs)}")
@@ -55,7 +58,7 @@ _CASE_CHANGES: Mapping[str, Callable[[str], str]] = {
 
 
 def run_text_operation(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Changes the case of the first input, repeats it, or joins all inputs."""
+    """Change the case of the first input, repeat it, or concatenate all inputs."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("text operation needs at least 1 input")
@@ -95,7 +98,7 @@ def _repeat(text: Value, count: int | None) -> str:
 
 
 def run_expression(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The value of an expression; where it has none, its truth as a condition (so a wrong name is false)."""
+    """Evaluate an expression. If it has no value, evaluate it as a condition, so an unknown name gives false."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("expression node needs at least 1 input")

@@ -1,7 +1,7 @@
-"""The table of step types.
+"""The registry of step types for language version 1.
 
-`LEVEL1` has every type that a level-1 payload can run, `paginator` too: it loads and has no executor. Which
-fields a type has, stands next to its function; this file only gathers.
+`LEVEL1` collects the types, whose fields are defined next to their functions. It includes `paginator`, which loads but
+has no executor.
 """
 
 from __future__ import annotations

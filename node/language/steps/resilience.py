@@ -1,5 +1,6 @@
-"""retry, try_catch, timeout, rate_limiter and throttle: at level 1 they look at their first input and guard
-nothing.
+"""The steps `retry`, `try_catch`, `timeout`, `rate_limiter` and `throttle`.
+
+In language version 1, they only inspect their first input and do not protect other steps.
 """
 
 from __future__ import annotations
@@ -13,9 +14,7 @@ from node.language.steps.base import EngineCrash, Field, RunState, Services, Ste
 from node.language.steps.golang import go_int, wrap_int64
 from node.language.values import Int64, Value, text_form
 
-counted_waits_max: Final = (
-    1000  # waits of a retry that are added up one by one; later ones count as the last of them
-)
+counted_waits_max: Final = 1000  # backoff delays computed individually; later ones repeat the last
 
 
 def _reports_error(value: Value) -> bool:
@@ -26,11 +25,10 @@ def _reports_error(value: Value) -> bool:
 
 
 async def run_retry(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Passes a good value on. An error object fails the run, after the waits of all attempts: nothing is run again.
+    """Pass the input through, or fail after the total backoff if it is an error object. Nothing is rerun.
 
-    The waits cannot change the result, but they do change when it comes and whether the execution's time runs
-    out first, as in the original. They are awaited in one go and end after `max_execution_time` at the
-    latest.
+    As in the original engine, the backoff affects only when the step fails and whether the execution times out first.
+    It is a single sleep of at most `max_execution_time`.
     """
     assert step.data is not None
     if not inputs:
@@ -55,7 +53,7 @@ async def run_retry(step: Step, inputs: Sequence[Value], state: RunState, servic
 
 
 def total_backoff_ns(data: Mapping[str, Any], attempts: int, limit_ns: int | None) -> int:
-    """Sum of the waits between `attempts` attempts, but no more than `limit_ns`."""
+    """Return the sum of the delays between `attempts` attempts, capped at `limit_ns`."""
     initial = _duration_or(data["initial_delay"], 1_000_000_000)
     longest = _duration_or(data["max_delay"], 30_000_000_000)
     strategy = "exponential" if data["backoff_strategy"] is None else data["backoff_strategy"]
@@ -92,7 +90,7 @@ def _duration_or(text: str | None, default_ns: int) -> int:
 
 
 def run_try_catch(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The fallback in place of an error object. A step that failed has stopped the run before this."""
+    """Replace an error object with the fallback value. A failed step ends the run, so it cannot be caught."""
     assert step.data is not None
     if not inputs:
         raise StepFailed("try-catch node requires at least one input")
@@ -112,7 +110,7 @@ def run_try_catch(step: Step, inputs: Sequence[Value], state: RunState, services
 
 
 def run_timeout(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Compares the `execution_time` that the first input claims with the limit."""
+    """Compare the `execution_time` field of the first input with the limit."""
     assert step.data is not None
     text = step.data["timeout"]
     try:
@@ -142,7 +140,7 @@ def run_timeout(step: Step, inputs: Sequence[Value], state: RunState, services: 
 
 
 def _claimed_time(value: Value) -> int | None:
-    """Nanoseconds; None without a claim, which exceeds no limit, a negative one neither."""
+    """Return the input's `execution_time` in nanoseconds, or None, which exceeds not even a negative limit."""
     claim = value.get("execution_time") if type(value) is dict else None
     if type(claim) is not str:
         return None
@@ -156,9 +154,7 @@ def _claimed_time(value: Value) -> int | None:
 
 
 def run_rate_limiter(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Passes the first input on. Its window belongs to this step of this execution, so it is always the first
-    request.
-    """
+    """Pass the first input through. The window is per step and execution, so this is always its first request."""
     assert step.data is not None
     window, strategy, limit = step.data["per_duration"], step.data["strategy"], step.data["max_requests"]
     try:
@@ -179,9 +175,7 @@ def run_rate_limiter(step: Step, inputs: Sequence[Value], state: RunState, servi
 
 
 def run_throttle(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Passes the first input on. Its gap belongs to this step of this execution, so there is nothing to wait
-    for.
-    """
+    """Pass the first input through. The rate applies per step and execution, so there is never a delay."""
     assert step.data is not None
     rate = step.data["requests_per_second"]
     if rate <= 0:

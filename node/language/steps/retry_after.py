@@ -1,4 +1,4 @@
-"""`Retry-After`: how long whoever refuses a request wants to be left alone (RFC 9110, section 10.2.3)."""
+"""Parses the `Retry-After` response header (RFC 9110, section 10.2.3)."""
 
 from __future__ import annotations
 
@@ -9,12 +9,15 @@ from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from typing import Final
 
-_SECONDS: Final = re.compile(r"\s*([0-9]{1,9}(?:\.[0-9]+)?)\s*(?:,|$)")  # some send fractions
+_SECONDS: Final = re.compile(r"\s*([0-9]{1,9}(?:\.[0-9]+)?)\s*(?:,|$)")  # some servers send fractions
 _DELAY_S_MAX: Final = 10**9
 
 
 def retry_after_s(headers: Mapping[str, str], now: Callable[[], datetime]) -> int:
-    """Seconds, rounded up; 0 when it asks for nothing that can be read. A date counts from the answer's own."""
+    """Return the requested delay in seconds, rounded up, or 0 if the header is missing or invalid.
+
+    A date is measured from the response's `Date` header, or from `now` if there is none.
+    """
     text = headers.get("retry-after", "")
     found = _SECONDS.match(text)
     if found is not None:

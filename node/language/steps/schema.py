@@ -1,5 +1,8 @@
-"""The step type `schema_validator`. `schema_walk.py` does the work, and is imported by the first such step: its library
-would be a quarter of the time that a runner takes to start."""
+"""The `schema_validator` step type.
+
+The implementation in `schema_validation.py` is imported on first use, because its library would account for a quarter
+of a runner's startup time.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from node.language.values import Value
 
 
 def run_schema_validator(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Whether the first input is valid and, if not, why."""
+    """Validate the first input against the schema, and report any errors."""
     from node.language.steps.schema_validation import validate_step_input
 
     return validate_step_input(step, inputs, 1)
@@ -19,7 +22,7 @@ def run_schema_validator(step: Step, inputs: Sequence[Value], state: RunState, s
 def run_schema_validator_level2(
     step: Step, inputs: Sequence[Value], state: RunState, services: Services
 ) -> Value:
-    """The same with the dates of level 2."""
+    """Validate like `run_schema_validator`, with the date formats of language version 2."""
     from node.language.steps.schema_validation import validate_step_input
 
     return validate_step_input(step, inputs, 2)

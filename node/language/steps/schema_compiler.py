@@ -1,9 +1,10 @@
-"""JSON Schemas, checked and taken apart before anything is validated.
+"""Checks JSON Schemas and compiles them for validation.
 
-The draft mix is gojsonschema's: `$schema` chooses draft 4, 6 or 7; without it all keywords of the three hold,
-and where they differ (`id`/`$id`, boolean or numeric `exclusiveMinimum`) either form is read. Keywords of
-later drafts are ignored. References stay within the schema (and the meta-schemas of those drafts, which are
-part of the library): nothing is ever fetched.
+Drafts are handled as in gojsonschema. `$schema` selects draft 4, 6 or 7. Without it, the keywords of all three apply,
+and both forms are accepted where they differ (`id` or `$id`, boolean or numeric `exclusiveMinimum`). Keywords of later
+drafts are ignored.
+
+References may point only into the schema itself or the bundled meta-schemas. Nothing is ever fetched.
 """
 
 from __future__ import annotations
@@ -22,9 +23,9 @@ from node.language.steps.json_text import decode_floats, decode_numbers
 from node.language.steps.regexp import PatternInvalid, Regexp
 from node.language.values import JsonNumber, Value, json_form
 
-schemas_cached_max: Final = 256  # compiled schemas kept; a definition rarely has more than one
+schemas_cached_max: Final = 256  # a definition rarely has more than one schema
 exponent_max: Final = (
-    10_000  # of numbers in schemas and documents: exact arithmetic on larger ones never ends
+    10_000  # for numbers in schemas and documents; exact arithmetic on larger ones is too slow
 )
 
 _HYBRID: Final = 99
@@ -38,12 +39,12 @@ _TYPES: Final = ("array", "boolean", "integer", "number", "null", "object", "str
 
 
 class SchemaInvalid(ValueError):
-    """The schema cannot be used; the message is gojsonschema's where it has one."""
+    """The schema is invalid. The message matches gojsonschema's where there is an equivalent."""
 
 
 @dataclass(slots=True)
 class CompiledSchema:
-    """One schema, taken apart. None, or empty, where a keyword is absent."""
+    """A compiled schema or subschema. A field is None or empty if its keyword is absent."""
 
     always: bool | None = None  # the schema is `true` or `false`
     ref: CompiledSchema | None = None
@@ -61,8 +62,8 @@ class CompiledSchema:
     pattern: str | None = None
     format: str | None = None
     required: list[str] = field(default_factory=list)
-    const: str | None = None  # normal JSON text
-    enum: list[str] = field(default_factory=list)  # normal JSON texts
+    const: str | None = None  # canonical JSON
+    enum: list[str] = field(default_factory=list)  # canonical JSON
     one_of: list[CompiledSchema] = field(default_factory=list)
     any_of: list[CompiledSchema] = field(default_factory=list)
     all_of: list[CompiledSchema] = field(default_factory=list)
@@ -73,7 +74,7 @@ class CompiledSchema:
 
 
 def compile_schema(schema: Value) -> CompiledSchema:
-    """The schema as a tree (a graph, where references go round). Raises SchemaInvalid."""
+    """Compile a schema into a tree, or a graph if it has cyclic references. Raises `SchemaInvalid`."""
     return _compiled(json_form(schema))
 
 
@@ -87,7 +88,7 @@ def _compiled(text: str) -> CompiledSchema:
 
 
 def to_fraction(number: JsonNumber) -> Fraction:
-    """The exact value of a JSON number. Raises SchemaInvalid for one whose exponent is beyond exponent_max."""
+    """Return the exact value of a JSON number. Raises `SchemaInvalid` if its exponent exceeds `exponent_max`."""
     _, _, exponent = number.text.lower().partition("e")
     if len(exponent) > 6 or abs(int(exponent or 0)) > exponent_max:
         raise SchemaInvalid(f"number out of range: {number.text}")
@@ -95,7 +96,7 @@ def to_fraction(number: JsonNumber) -> Fraction:
 
 
 def canonical_json_text(value: Value) -> str:
-    """JSON text in which equal values look equal (1 and 1.0, keys in any order)."""
+    """Return JSON text that is identical for equal values, such as 1 and 1.0, regardless of key order."""
     return json_form(decode_floats(json_form(value)))
 
 
@@ -191,16 +192,14 @@ class _Compiler:
         return self._node(self._with_json_numbers(resolved.contents), resolved.resolver)
 
     def _with_json_numbers(self, contents: Value) -> Value:
-        """Contents with numbers as json.Number: those of the schema as they are, those of a meta-schema
-        converted.
-        """
+        """Return `contents` with its numbers as `json.Number`. Only parts of meta-schemas need converting."""
         if _has_json_numbers(contents):
             return contents
         if id(contents) not in self._converted:
             self._converted[id(contents)] = decode_numbers(json_form(contents))
         return self._converted[id(contents)]
 
-    # Each reader below takes a group of keywords. Order matters only for which of two mistakes is reported.
+    # Each method below reads one group of keywords. Their order only decides which error is reported first.
 
     def _read_types(self, node: CompiledSchema, schema: dict[str, Value]) -> None:
         if "type" not in schema:
@@ -393,7 +392,7 @@ def _wrong_type(expected: str, given: str) -> SchemaInvalid:
 
 
 def _has_json_numbers(value: Any) -> bool:
-    """Whether every number in `value` is a json.Number, as in a schema that was decoded here."""
+    """Return whether every number in `value` is a `json.Number`, as in a schema that this module decoded."""
     if isinstance(value, dict):
         return all(map(_has_json_numbers, value.values()))
     if isinstance(value, list):
@@ -403,5 +402,5 @@ def _has_json_numbers(value: Any) -> bool:
 
 @lru_cache(maxsize=schemas_cached_max)
 def compile_pattern(text: str) -> Regexp:
-    """A pattern of a schema. Raises PatternInvalid."""
+    """Compile and cache a schema's regular expression. Raises `PatternInvalid`."""
     return Regexp(text)

@@ -1,7 +1,7 @@
-"""The `format` checks of schema_validator: what gojsonschema 1.2.0 accepts under each name.
+"""The `format` checks of `schema_validator`, compatible with gojsonschema 1.2.0.
 
-Unknown formats accept everything, and only texts are checked. `FORMATS_LEVEL2` also takes what RFC 3339 has and Go does
-not: `t` and `z` in small letters, and leap seconds.
+Only strings are checked, and unknown formats accept everything. `FORMATS_LEVEL2` also accepts lowercase `t` and `z` and
+leap seconds, which RFC 3339 allows but Go does not.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ _ATOM_CHARS = r"A-Za-z0-9!#$%&'*+/=?^_`{|}~\u0080-\U0010ffff-"
 _ATOM = f"[{_ATOM_CHARS}]+"
 _QUOTED = r"\"(?:[^\"\\\r\n]|\\.)*\""
 _ADDRESS = rf"(?:{_ATOM}(?:\.{_ATOM})*|{_QUOTED})@(?:{_ATOM}(?:\.{_ATOM})*|\[[0-9A-Fa-f:.]+\])"
-# The name before an address is read by character: words of any length, repeated, could be cut up in countless ways.
+# The display name is matched per character. Repeating variable-length words would backtrack exponentially.
 _EMAIL = re.compile(
     rf"(?:[ \t]*{_ADDRESS}|(?:[ \t{_ATOM_CHARS}]|{_QUOTED})*<[ \t]*{_ADDRESS}[ \t]*>)[ \t]*\Z"
 )
-_pattern_text_max: Final = 1000  # longer texts are compared with no pattern that could backtrack
+_pattern_text_max: Final = 1000  # longer text is never matched against a pattern that can backtrack
 
 
 def _is_date(text: str) -> bool:
@@ -46,9 +46,8 @@ def _is_date(text: str) -> bool:
     if match is None:
         return False
     try:
-        date(
-            int(match[1]) or 4, int(match[2]), int(match[3])
-        )  # year 0 is a leap year to Go and unknown to datetime
+        # year 0 is a leap year in Go, and invalid in datetime
+        date(int(match[1]) or 4, int(match[2]), int(match[3]))
     except ValueError:
         return False
     return True
@@ -62,7 +61,7 @@ def _is_date_time(text: str) -> bool:
     day, separator, clock = text.partition("T")
     if separator:
         return _is_date(day) and _CLOCK_ZONE.match(clock) is not None
-    return _is_date(text) or _is_time(text)  # gojsonschema takes either half alone
+    return _is_date(text) or _is_time(text)  # gojsonschema also accepts only a date or a time
 
 
 def _is_email(text: str) -> bool:

@@ -1,9 +1,10 @@
-"""`schema_validator`: JSON Schema with the answers of gojsonschema 1.2.0.
+"""JSON Schema validation that produces the same results as gojsonschema 1.2.0.
 
-The keywords on single values (lengths, limits, multiples, patterns, formats) and references are the
-`jsonschema` library's, fed with exact numbers. The walk over a document is this file's, because results show
-it: the order of the errors, that a wrong type ends the look at a value, and which alternative of anyOf and
-oneOf counts as the closest (it has the highest score). Which drafts hold is said in `schema_compile.py`.
+The `jsonschema` library provides the checks of lengths, limits and multiples, and is given exact numbers. This module
+traverses the document itself, because the traversal shows in the results: the order of errors, stopping at a type
+mismatch, and which `anyOf` or `oneOf` alternative is reported as the closest (the highest score).
+
+`schema_compiler.py` describes the supported drafts.
 """
 
 from __future__ import annotations
@@ -28,13 +29,11 @@ from node.language.steps.schema_compiler import (
 from node.language.steps.schema_formats import FORMATS, FORMATS_LEVEL2
 from node.language.values import JsonNumber, MapSlice, Value, json_form, text_form
 
-depth_max: Final = (
-    100  # schemas within schemas while validating; one that refers to itself without end stops here
-)
+depth_max: Final = 100  # schema nesting during validation; stops endless self-references
 
 
 def validate_step_input(step: Step, inputs: Sequence[Value], level: int) -> Value:
-    """Whether the first input is valid and, if not, why. Level 2 has its own dates."""
+    """Validate the first input, and return the step's result. `level` (language version) selects the date formats."""
     formats = FORMATS if level == 1 else FORMATS_LEVEL2
     assert step.data is not None
     if not inputs or inputs[0] is None:
@@ -57,7 +56,10 @@ def validate_step_input(step: Step, inputs: Sequence[Value], level: int) -> Valu
 def validate(
     document: Value, schema: CompiledSchema, formats: FormatChecker = FORMATS
 ) -> list[dict[str, Value]]:
-    """The errors of a document (numbers as json.Number), in gojsonschema's order; properties by name."""
+    """Return a document's errors in gojsonschema's order, with properties sorted by name.
+
+    The document's numbers must be `json.Number`.
+    """
     outcome = _Outcome()
     _validate(schema, document, outcome, _Location("(root)", None, 0, formats))
     return outcome.errors
@@ -65,7 +67,7 @@ def validate(
 
 @dataclass(slots=True)
 class _Outcome:
-    """Errors so far, and how close the value came (only for choosing among alternatives)."""
+    """The errors so far, and a score that is used only to choose the closest alternative."""
 
     errors: list[dict[str, Value]] = field(default_factory=list)
     score: int = 0
@@ -83,7 +85,7 @@ class _Outcome:
 
 @dataclass(frozen=True, slots=True)
 class _Location:
-    """Where in the document, how deep in schemas, and what `format` means."""
+    """The current position in the document, with the schema nesting depth and the format checker."""
 
     name: str
     parent: _Location | None
@@ -101,7 +103,7 @@ class _Location:
         return _Location(self.name, self.parent, self.depth + 1, self.formats)
 
     def field(self) -> str:
-        """Dotted path without the root's name, which stands alone for the root."""
+        """Return the dotted path below the root, or the root's name for the root itself."""
         names: list[str] = []
         location: _Location | None = self
         while location is not None and location.parent is not None:
@@ -205,7 +207,7 @@ def _until_valid(outcomes: Iterable[_Outcome]) -> list[_Outcome]:
 
 
 def _closest(outcomes: list[_Outcome]) -> _Outcome:
-    return max(outcomes, key=lambda outcome: outcome.score)  # the first of the highest
+    return max(outcomes, key=lambda outcome: outcome.score)  # the first one wins a tie
 
 
 def _validate_dependencies(
@@ -255,7 +257,7 @@ def _validate_array(
 def _item_schemas(
     schema: CompiledSchema, value: list[Value], outcome: _Outcome, location: _Location
 ) -> list[CompiledSchema | None]:
-    """The schema of each element, None where there is none."""
+    """Return the schemas that apply to the array's elements, by position."""
     if isinstance(schema.items, CompiledSchema):
         return [schema.items] * len(value)
     if not schema.items:
@@ -344,7 +346,7 @@ def _validate_text(schema: CompiledSchema, value: str, outcome: _Outcome, locati
     outcome.score += 1
 
 
-# --- keywords on single values: the library decides, the words are gojsonschema's -------------------------
+# --- limit keywords: checked by the library, with gojsonschema's messages -----------------------------------
 
 _LIMITS: Final = {
     "minItems": ("array_min_items", "Array must have at least {} items"),

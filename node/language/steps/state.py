@@ -1,4 +1,4 @@
-"""Steps on the shared state of an execution: variables, accumulator, counter, cache, context values."""
+"""Steps that use an execution's shared state: variables, accumulator, counter, cache and context values."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from node.language.values import StringPtr, Value, byte_len, parse_float, text_f
 
 
 def run_variable(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Sets a workflow variable to the first input, or reads one."""
+    """Set a workflow variable to the first input, or read one."""
     assert step.data is not None
     name, op = step.data["var_name"], step.data["var_op"]
     if op == "set":
@@ -39,11 +39,12 @@ def _set_variable(state: RunState, settings: Settings, name: str, value: Value) 
     limit = settings.max_variables
     if name not in state.variables and 0 < limit <= len(state.variables):
         raise StepFailed(f"maximum variables exceeded: {len(state.variables)} (limit: {limit})")
-    state.variables = {**state.variables, name: value}  # a result, or this value, may hold the ones before
+    # copy, because a result or `value` may reference the old dict
+    state.variables = {**state.variables, name: value}
 
 
 def _size_problem(value: Value, settings: Settings) -> str | None:
-    """What is too large in a value. Looks into arrays, not into objects."""
+    """Return an error message if the value is too large, or None. Recurses into arrays, but not objects."""
     if type(value) is str:
         size = byte_len(value)
         if 0 < settings.max_string_length < size:
@@ -68,7 +69,7 @@ def _depth_problem(value: Value, settings: Settings) -> str | None:
 
 
 def _depth(value: Value) -> int:
-    """Nesting of arrays and objects; a scalar is 1 deep, null 0."""
+    """Return the nesting depth of a value. A scalar has depth 1, and null has depth 0."""
     if value is None:
         return 0
     items: Sequence[Value] = ()
@@ -91,7 +92,7 @@ def run_accumulator(
     services: Services,
     arithmetic: Arithmetic = FLOATS,
 ) -> Value:
-    """Adds the first input to the one accumulator of the execution; without inputs only shows it."""
+    """Add the first input, if any, to the execution's single accumulator, and return its value."""
     assert step.data is not None
     op = step.data["accum_op"]
     if state.accumulator is None:
@@ -136,7 +137,7 @@ def run_counter(
     services: Services,
     arithmetic: Arithmetic = FLOATS,
 ) -> Value:
-    """Changes the one counter of the execution. A numeric start is stored first, every time."""
+    """Update or read the execution's single counter. A numeric `initial_value` resets it first on every run."""
     assert step.data is not None
     start, delta = step.data["initial_value"], step.data["delta"]
     if start is not None:
@@ -163,7 +164,10 @@ _TTL_DEFAULT_NS = 300_000_000_000
 
 
 def run_cache(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Keeps a value by key for the rest of the execution. `delete` says it deleted and keeps it, as the original."""
+    """Store or look up a value in the execution's cache.
+
+    As in the original engine, `delete` reports success but does not remove the value.
+    """
     assert step.data is not None
     op, key = step.data["cache_op"], step.data["cache_key"]
     match op:
@@ -190,24 +194,24 @@ def run_cache(step: Step, inputs: Sequence[Value], state: RunState, services: Se
 
 
 def run_context_variable(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Defines `context.<name>`."""
+    """Define `context.<name>` as a variable."""
     return _define_context(step, state, services, constant=False)
 
 
 def run_context_constant(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Defines `context.<name>`, hidden by a variable of that name; not really constant."""
+    """Define `context.<name>` as a constant. It can be redefined, and a variable of that name shadows it."""
     return _define_context(step, state, services, constant=True)
 
 
 def _define_context(step: Step, state: RunState, services: Services, *, constant: bool) -> Value:
     assert step.data is not None
     short, plural = ("const", "constants") if constant else ("variable", "variables")
-    state.context = dict(state.context)  # a result, or a value that is set here, may hold the one before
+    state.context = dict(state.context)  # copy, because a result or a new value may reference the old dict
     if step.data["context_values"]:
         defined: dict[str, Value] = {}
         for entry in step.data["context_values"]:
             name, kind, value = entry["name"], entry.get("type"), entry.get("value")
-            if kind is not None:  # at level 2 a value may be taken as it is
+            if kind is not None:  # the type is optional in language version 2
                 try:
                     value = _convert(value, kind, services.timezone)
                 except ValueError as error:
@@ -333,7 +337,7 @@ _MONTH_DAYS = (31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
 
 
 def _check_rfc3339(text: str) -> None:
-    """Raises ValueError with Go's text unless `text` is an RFC 3339 time with a zone."""
+    """Raise `ValueError` with Go's message unless `text` is an RFC 3339 time with a zone."""
     position = 0
     parts: dict[str, int] = {}
     for name, pattern in _TIME_PARTS:

@@ -1,7 +1,7 @@
-"""Addresses as they are written: RFC 3986, letter by letter.
+"""Parses, resolves and encodes URLs according to RFC 3986, without normalizing them.
 
-What an address says stays as it stands (`%2F` is no `/`, `%7E` no `~`, `?` alone is a query that is empty), because a
-signature may cover it. Only what cannot be sent is encoded. Whether an address may be asked is for `url_rules`.
+The spelling of a URL is preserved, because a signature may cover it: `%2F` is not `/`, `%7E` is not `~`, and a lone `?`
+is an empty query. Only characters that cannot be sent are encoded. `url_rules` decides whether a URL may be requested.
 """
 
 from __future__ import annotations
@@ -15,23 +15,23 @@ _PARTS: Final = re.compile(
 )
 _LONE_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _NOT_IN_URI: Final = re.compile(rf"[^A-Za-z0-9\-._~!$&'()*+,;=:@%/?]|{_LONE_PERCENT.pattern}")
-"""Of path and query."""
+"""Matches the characters that are not allowed in a path or query."""
 _NOT_IN_SEGMENT: Final = re.compile(rf"[^A-Za-z0-9\-._~!$&'()*+,;=:@%]|{_LONE_PERCENT.pattern}")
 _NOT_IN_FIELD: Final = re.compile(rf"[^A-Za-z0-9\-._~!$'()*,:@%/?]|{_LONE_PERCENT.pattern}")
-"""What would end a name or a value in a query, or is read as a blank there, as `+` is."""
+"""Matches characters that are unsafe in a query name or value, including separators and `+` (a space)."""
 _NOT_IN_ENCODED_FIELD: Final = re.compile(rf"[^A-Za-z0-9\-._~!$'()*+,:@%/?]|{_LONE_PERCENT.pattern}")
 _ESCAPE: Final = re.compile("%[0-9A-Fa-f]{2}")
 _VERBATIM_PATH: Final = re.compile(r"[A-Za-z0-9\-._~!$&'()*+,;=:@%/\[\]]*\Z")
 _NOT_IN_PATH: Final = re.compile(r"[^A-Za-z0-9\-._~$&+,;=:@%/]")
-"""What the original encodes in a path that cannot go as it is."""
+"""Matches the characters that the original engine encodes in a path that cannot be sent verbatim."""
 _BREAKS_LINE: Final = re.compile("[\x00-\x20\x7f\ud800-\udfff]")
-"""What would end or break the request line, and bytes of a header that were no UTF-8."""
+"""Matches characters that would break the request line, and header bytes that were not valid UTF-8."""
 _INVALID_PORT: Final = re.compile(r"[^\[:]*:(?![0-9]*\Z)")
-"""A host with something behind its colon that is no port."""
+"""Matches a host whose colon is followed by something other than a port number."""
 
 
 class UriParts(NamedTuple):
-    """Of an address or a reference; None is what it does not have, "" what is there and empty."""
+    """The components of a URL or relative reference. An absent component is None, which differs from empty."""
 
     scheme: str | None
     authority: str | None
@@ -41,14 +41,14 @@ class UriParts(NamedTuple):
 
 
 def split(reference: str) -> UriParts:
-    """By appendix B of RFC 3986: a `?` behind the first one is data, and one behind `#` too."""
+    """Split a reference as in RFC 3986, appendix B. A `?` after the first one, or after `#`, is data."""
     found = _PARTS.match(reference)
     assert found is not None  # every text matches
     return UriParts(*found.groups())
 
 
 def join(parts: UriParts) -> str:
-    """The address of its parts (section 5.3)."""
+    """Assemble a URL from its components (RFC 3986, section 5.3)."""
     scheme, authority, path, query, fragment = parts
     return "".join(
         (
@@ -62,7 +62,7 @@ def join(parts: UriParts) -> str:
 
 
 def resolve(base: str, reference: str) -> str:
-    """What a reference means that was found at `base` (section 5.2)."""
+    """Resolve `reference` against the URL `base` (RFC 3986, section 5.2)."""
     base_parts, target = split(base), split(reference)
     if target.scheme is not None or target.authority is not None:
         return join(
@@ -87,7 +87,7 @@ def resolve(base: str, reference: str) -> str:
 
 
 def _remove_dot_segments(path: str) -> str:
-    """`remove_dot_segments` of section 5.2.4, for a path that begins with `/`."""
+    """Remove the `.` and `..` segments of an absolute path (RFC 3986, section 5.2.4)."""
     if "." not in path:
         return path
     output: list[str] = []
@@ -104,16 +104,20 @@ def _remove_dot_segments(path: str) -> str:
 
 
 def has_path_traversal(path: str) -> bool:
-    """Whether a server could read a step up in a path: `..`, also in escapes, which some decode first, or with the
-    parameters (`..;a`) that some cut off."""
+    """Return whether a server might interpret any segment of the path as `..`.
+
+    This includes percent-encoded forms, which some servers decode first, and forms with parameters (`..;a`), which some
+    strip.
+    """
     return any(segment.partition(";")[0] == ".." for segment in re.split(r"[/\\]", unquote(path)))
 
 
 def request_target(url: str, *, strict: bool) -> str:
-    """What stands between the method and the version in the request line: path and query, as they are written.
+    """Return the path and query for the HTTP request line.
 
-    `strict` encodes what RFC 3986 has no place for, and nothing else. Without it a path has the letters that the
-    original sends, and a query goes as it is, with letters beyond ASCII too, as long as it does not break the line.
+    With `strict`, exactly the characters that RFC 3986 does not allow are encoded. Otherwise the path is encoded as in
+    the original engine, and the query only where it would break the request line, so non-ASCII characters are sent
+    unchanged.
     """
     _, _, path, query, _ = split(url)
     if strict:
@@ -127,23 +131,23 @@ def request_target(url: str, *, strict: bool) -> str:
 
 
 def encode_invalid_chars(text: str) -> str:
-    """A part of an address with what RFC 3986 has no place for encoded, and nothing else."""
+    """Percent-encode only the characters that RFC 3986 does not allow in a path or query."""
     return _NOT_IN_URI.sub(_percent_encode, text)
 
 
 def encode_path_segment(value: str) -> str:
-    """A value as one segment of a path. Escapes in it stay."""
+    """Encode a value as one path segment, preserving existing escapes."""
     return _NOT_IN_SEGMENT.sub(_percent_encode, value)
 
 
 def encode_query_component(value: str) -> str:
-    """A value, or its name, in a query. Escapes in it stay, and with them the `+` of forms, a blank."""
+    """Encode a query name or value. If it has escapes, they are preserved, and so is `+` (a form-encoded space)."""
     unsafe = _NOT_IN_ENCODED_FIELD if _ESCAPE.search(value) else _NOT_IN_FIELD
     return unsafe.sub(_percent_encode, value)
 
 
 def with_query(url: str, pairs: str) -> str:
-    """The address with further fields, written `a=1&b=2`, at the end of its query."""
+    """Return the URL with `pairs`, such as `a=1&b=2`, appended to its query."""
     parts = split(url)
     query = parts.query or ""
     separator = "&" if query and not query.endswith("&") else ""
@@ -151,16 +155,18 @@ def with_query(url: str, pairs: str) -> str:
 
 
 def escape_lone_percents(reference: str) -> str:
-    """A reference that somebody wrote with a lone `%` in its path, which stands for itself."""
+    """Encode each `%` in the path that does not start an escape as `%25`."""
     parts = split(reference)
     return join(parts._replace(path=_LONE_PERCENT.sub("%25", parts.path)))
 
 
 def redact_url(url: str, *, strict: bool) -> str:
-    """An address in an error text: never with a password.
+    """Return the URL for an error message, with its password masked.
 
-    `strict` leaves out whatever may let somebody in: the query, which may sign the address, and the user as well, which
-    is a token at some services. So it does all behind a port that is none: a password with a bare `/`, `?` or `#`.
+    `strict` removes everything that might be a credential:
+    - The query, which may contain a signature, and the fragment.
+    - The user name, which some services use as a token.
+    - Everything from an invalid port on, which may be a password with an unescaped `/`, `?` or `#`.
     """
     parts = split(url)
     user, at, host = (parts.authority or "").rpartition("@")
@@ -174,5 +180,5 @@ def redact_url(url: str, *, strict: bool) -> str:
 
 
 def _percent_encode(found: re.Match[str]) -> str:
-    """The escapes of a letter; that of a header's byte is the byte's."""
+    """Percent-encode the match as UTF-8. A surrogate-escaped header byte is encoded as that byte."""
     return "".join(f"%{byte:02X}" for byte in found[0].encode("utf-8", "surrogateescape"))

@@ -1,10 +1,11 @@
-"""Which URLs and addresses an http step may reach. Pure rules with the original's texts; no name is resolved here.
+"""SSRF protection: the URLs and IP addresses that an `http` step may reach.
 
-`check_url` looks at a URL before any request, at each redirect too. `check_address` looks at an address that
-a host name resolved to; a client connects only to addresses that passed it. Stricter than the original, which
-could be led around its rules: IPv4 addresses inside IPv6 ones, the short, octal and decimal forms of IPv4
-(`127.1`, `0x7f000001`), `::`, and the ranges that no public host has are refused like the private ones they
-lead to.
+The rules do no DNS resolution, and use the original engine's messages. `check_url` runs before each request and
+redirect. `check_address` checks each resolved address, and a client connects only to addresses that pass.
+
+The rules are stricter than the original engine's, which could be bypassed. They also cover IPv4 addresses embedded in
+IPv6, legacy IPv4 notations (short, octal, decimal or hex, such as `127.1` and `0x7f000001`), `::`, and ranges that no
+public host uses.
 """
 
 from __future__ import annotations
@@ -50,11 +51,11 @@ _INVALID_PORT_MESSAGE: Final = re.compile('invalid port ".*" after host', re.DOT
 
 
 class UrlRefused(ValueError):
-    """The URL or address must not be requested; the message is the original's."""
+    """The URL or address is invalid or not allowed. The message matches the original engine's."""
 
 
 def refusal_without_secrets(error: UrlRefused, url: str) -> str:
-    """The message about `url`, for texts that must not show what its credentials and its query hold."""
+    """Return the error's message with the credentials and query of `url` redacted."""
     text = str(error).replace(go_quote(url), go_quote(uris.redact_url(url, strict=True)))
     return _INVALID_PORT_MESSAGE.sub(
         "invalid port after host (in a password, write / ? # as %2F %3F %23)", text
@@ -62,12 +63,12 @@ def refusal_without_secrets(error: UrlRefused, url: str) -> str:
 
 
 def allow_private_addresses(settings: Settings) -> Settings:
-    """The rules for a host that an admin has allowed for a connection."""
+    """Return settings that permit private and loopback addresses, for a connection host that an admin allowed."""
     return replace(settings, allow_localhost=True, allow_private_ips=True)
 
 
 def check_url(url: str, settings: Settings) -> str:
-    """The host of a URL that may be requested as far as the URL itself tells. Raises UrlRefused."""
+    """Check a URL without resolving it, and return its host. Raises `UrlRefused`."""
     scheme, host = split_url(url)
     if scheme not in _SCHEMES:
         raise UrlRefused(f"URL scheme not allowed: {scheme} (allowed: [http https])")
@@ -77,7 +78,7 @@ def check_url(url: str, settings: Settings) -> str:
 
 
 def check_host(host: str, settings: Settings) -> str:
-    """The same of a name or an address alone."""
+    """Check a host name or IP address without resolving it, and return it. Raises `UrlRefused`."""
     lowered = host.lower()
     if settings.allowed_domains and lowered not in {domain.lower() for domain in settings.allowed_domains}:
         raise UrlRefused(f"domain not in allowlist: {host}")
@@ -96,7 +97,7 @@ def check_host(host: str, settings: Settings) -> str:
 
 
 def check_address(host: str, address: str, settings: Settings) -> None:
-    """Raises UrlRefused if `host` must not be reached at `address`, which it resolved to."""
+    """Raise `UrlRefused` if `address`, to which `host` resolved, is not allowed."""
     parsed = parse_address(address)
     problem = "not an IP address" if parsed is None else address_problem(parsed, settings)
     if problem:
@@ -108,7 +109,7 @@ _METADATA_TEXT: Final = "cloud metadata endpoints are blocked (set allow_cloud_m
 
 
 def address_problem(address: Address, settings: Settings) -> str | None:
-    """Why an address must not be reached, None if it may."""
+    """Return the reason why an address is blocked, or None if it is allowed."""
     for candidate in effective_addresses(address):
         if not settings.allow_localhost and _in_networks(candidate, _LOCALHOST_NETS):
             return _LOCALHOST_TEXT
@@ -126,7 +127,7 @@ def _in_networks(address: Address, networks: _Networks) -> bool:
 
 
 def effective_addresses(address: Address) -> list[Address]:
-    """The address and the IPv4 address that it carries, if it does."""
+    """Return the address and any IPv4 address embedded in it. An IPv4-mapped address gives only the latter."""
     if isinstance(address, IPv4Address):
         return [address]
     inner: Address | None = address.ipv4_mapped or address.sixtofour
@@ -145,9 +146,7 @@ _LEGACY_PART = re.compile(r"0[xX][0-9a-fA-F]*|[0-9]+")
 
 
 def parse_address(host: str) -> Address | None:
-    """The IP address that a host text stands for, the forms of inet_aton and an IPv6 zone included; None for
-    a name.
-    """
+    """Parse a host as an IP address, including inet_aton forms and IPv6 zones. Return None for a name."""
     try:
         return ip_address(host.partition("%")[0])
     except ValueError:
@@ -186,8 +185,9 @@ _BAD_HOST = re.compile(r"[\x00-\x20\"<>\\^`{|}\x7f]")
 
 
 def split_url(url: str) -> tuple[str, str]:
-    """Scheme (lower case) and host of a URL, without port and brackets, as Go's url.Parse splits it. Raises
-    UrlRefused.
+    """Return a URL's lowercase scheme and its host, without port or brackets, like Go's `url.Parse`.
+
+    Raises `UrlRefused`.
     """
     if any(char < " " or char == "\x7f" for char in url):
         raise _invalid(url, "net/url: invalid control character in URL")

@@ -1,7 +1,7 @@
-"""The little that the original takes from XML: the name and the own text of the root element.
+"""Extracts the name and direct text of an XML root element, which is all that the original engine reads.
 
-Everything before the root element (declaration, comments, DOCTYPE) is skipped here and never reaches the parser, so no
-entity is ever declared, expanded or fetched. Expat then reads the root element and is stopped at its end tag.
+The prolog (declaration, comments, DOCTYPE) is skipped and never reaches the parser, so no entity is ever declared,
+expanded or fetched. Expat reads only the root element, and is stopped at its end tag.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ import re
 from xml.parsers import expat
 
 _UNKNOWN_TYPE_MESSAGE = (
-    "unknown type map[string]interface {}"  # what the original says of any element that it cannot finish
+    "unknown type map[string]interface {}"  # the original engine's error for any malformed element
 )
 _BEFORE_ROOT = re.compile(r"<\?(?P<pi>.*?)\?>|<!--(?P<comment>.*?)-->|<!(?P<directive>)|<", re.DOTALL)
 _DIRECTIVE_PART = re.compile(r"""<!--.*?-->|"[^"]*"|'[^']*'|[<>]""", re.DOTALL)
-# Named by what they are not: a class that lists everything beyond ASCII takes 7 ms to compile, at each start.
+# These are negated classes, because one that lists all non-ASCII characters takes 7 ms to compile at startup.
 _NAME_START_CHAR = r"[^\x00-9;-@\[-^`{-\x7f]"  # A-Z a-z _ : and everything beyond ASCII
 _NAME_CHAR = r"[^\x00-,/;-@\[-^`{-\x7f]"  # also 0-9 . -
 _NAME = re.compile(rf"{_NAME_CHAR}*")
@@ -28,7 +28,7 @@ _VERSION = re.compile(r"""\bversion\s*=\s*["']([^"']*)["']""")
 
 
 class XmlError(ValueError):
-    """The text has no readable root element; the message is the original's as far as it is its own."""
+    """The text has no valid root element. The message matches the original engine's where possible."""
 
 
 class _RootEnded(Exception):
@@ -36,7 +36,7 @@ class _RootEnded(Exception):
 
 
 def root_element(text: str) -> tuple[str, str]:
-    """Local name and own character data of the root element. What follows it is not looked at."""
+    """Return the root element's local name and direct character data. Anything after it is ignored."""
     start = _root_start(text)
     fault = _start_tag_fault(text, start + 1)
     if fault is not None:
@@ -78,7 +78,7 @@ def root_element(text: str) -> tuple[str, str]:
 
 
 def _start_tag_fault(text: str, position: int) -> tuple[int, str] | None:
-    """Where the original stops in a start tag, from behind its `<`, and what it says; None when it reads the tag."""
+    """Return the original engine's (position, error) for the start tag after `<`, or None if it is valid."""
 
     def name(missing: str) -> tuple[int, str] | None:
         nonlocal position
@@ -131,7 +131,7 @@ def _start_tag_fault(text: str, position: int) -> tuple[int, str] | None:
 
 
 def _value_fault(text: str, start: int, end: int) -> tuple[int, str] | None:
-    """The same of the value of an attribute."""
+    """Return the original engine's (position, error) for an attribute value, or None if it is valid."""
     for found in re.finditer("[<&]", text[start:end]):
         at = start + found.start()
         if found[0] == "<":
@@ -169,7 +169,7 @@ def _root_start(text: str) -> int:
 
 
 def _directive_end(text: str, position: int) -> int:
-    """The end of a `<!DOCTYPE …>` with whatever is nested in it."""
+    """Return the position after a `<!DOCTYPE …>` directive, including its nested markup."""
     depth = 1
     while depth:
         match = _DIRECTIVE_PART.search(text, position)

@@ -1,8 +1,15 @@
-"""Language level 2 (`"language": 2` in the payload): markers that do what their names say.
+"""Language version 2, which a workflow selects with `"language": 2`.
 
-`grammar.py` reads an expression into closures (start there; its docstring has the grammar), `operators.py` says what
-operators do to values, `functions.py` has the function table, `dates.py` the date functions, `templates.py` the
-`{{ expression }}` in strings of a step's data. `noting.py` evaluates once more, and notes what is read (`traces.py`).
+Loops, retries and timeouts, which are only markers in version 1, take effect here.
 
-Nothing here reads a clock or touches a socket; a process lends its clock through the scope.
+Start with `loader.py` and `plan.py`, which turn a payload into a plan. `step_types.py` lists the step types, and
+`shapes.py` validates their data.
+
+- `expressions/`: the expression grammar, operators, functions and templates.
+- `steps/`: the step implementations.
+- `formats/`: the `parse` and `format` steps.
+- `lineage/`: traced evaluation, for value lineage.
+- `lint/`: validation warnings.
+
+Nothing here reads a clock or opens a socket. The host process provides its clock through the scope.
 """

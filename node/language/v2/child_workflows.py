@@ -1,4 +1,4 @@
-"""What can be told of the workflow that a `sub_workflow` step starts, before its templates are filled in."""
+"""Determines which workflow a `sub_workflow` step starts, without rendering its templates."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from thaiyyal.api.workflows.names import VersionPin, split_name
 
 
 def static_workflow_id(name: str) -> str | None:
-    """`order` of `order`, `order@8` and `order@{{ … }}`. None: it is computed."""
+    """Return `order` for `order`, `order@8` and `order@{{ … }}`. Return None if the ID is computed."""
     id = name.partition("@")[0]
     return None if has_template(id) else id
 
 
 def static_child_target(data: Mapping[str, Any]) -> tuple[str, VersionPin] | None:
-    """(id, pin); None: a template has a part in them. Raises ValueError."""
+    """Return the child's (workflow ID, pin), or None if either uses a template. Raises `ValueError`."""
     name, version = data["workflow_id"], data.get("version")
     if has_template(name) or has_template(version):
         return None
@@ -26,7 +26,7 @@ def static_child_target(data: Mapping[str, Any]) -> tuple[str, VersionPin] | Non
 
 
 def version_label_paths(definition: Definition) -> Iterator[str]:
-    """Where `@` or a label is written out: releases without labels would not start these."""
+    """Yield the paths of literal `@` suffixes and version labels, which releases without labels cannot start."""
     for step in _sub_workflow_steps(definition):
         data, path = step.raw or {}, f"nodes[{step.index}].data"
         name, version = str(data["workflow_id"]), data.get("version")
@@ -37,7 +37,7 @@ def version_label_paths(definition: Definition) -> Iterator[str]:
 
 
 def check_child_names(definition: Definition) -> Iterator[ValidationIssue]:
-    """Warnings: any text loads as a name, and fails its step."""
+    """Warn about invalid child workflow names. They load, but make the step fail."""
     for step in _sub_workflow_steps(definition):
         try:
             static_child_target(step.raw or {})

@@ -1,8 +1,9 @@
-"""`facts` beside `nodes`: the business figures of an execution that analytics keeps, each an expression.
+"""Parses the top-level `facts`: expressions for the business metrics that analytics stores per execution.
 
-They change nothing of how a workflow runs, and whoever evaluates them needs no step types. Other keys beside `nodes`
-are the editor's, so a stored workflow may have `"facts": {"author": "Ann"}`: the key counts only where it is meant so
-(`are_meant`). Wrong facts never keep a workflow from loading: it is refused when it is sent (`Written.wrong`).
+Facts do not affect how a workflow runs, and can be evaluated without step types. Unknown top-level keys belong to the
+editor, so a stored workflow may contain `"facts": {"author": "Ann"}`. The key therefore counts only if
+`looks_like_facts` accepts it. Invalid facts never prevent loading, but a new submission that has them is rejected
+(`DeclaredClassification.problems`).
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ from node.language.v2.steps.approval_forms import REMIND
 KEY: Final = "facts"
 facts_max: Final = 20
 fact_bytes_max: Final = 200
-"""Of a value, as UTF-8."""
+"""The maximum size of a fact's value, in UTF-8 bytes."""
 fact_chars_max: Final = 1000
-"""Of an expression."""
+"""The maximum length of a fact's expression."""
 FACT_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,63}")
 
 _NAMES: Final = frozenset({"inputs", "output"})
@@ -38,7 +39,7 @@ _HINT_NAMES_MAX: Final = 1000
 
 
 class FactDefinition(NamedTuple):
-    """One that can be evaluated, and what it reads beside `expression.nodes`. `inputs` None: all of them."""
+    """A valid fact and what it reads in addition to `expression.nodes`. `inputs` is None if it reads all inputs."""
 
     name: str
     expression: CompiledExpression
@@ -47,14 +48,17 @@ class FactDefinition(NamedTuple):
 
 
 def looks_like_facts(given: Any) -> bool:
-    """Whether this is an object of which at least one text reads a value of an execution."""
+    """Return whether this is an object in which at least one string reads a value of the execution."""
     return isinstance(given, dict) and any(
         type(text) is str and _looks_like_expression(text) for text in given.values()
     )
 
 
 def _looks_like_expression(text: str) -> bool:
-    """Prose is not, though it names a file `output.csv`; an expression with a slip behind its first value is."""
+    """Return whether a string is meant as an expression.
+
+    Prose that mentions `output.csv` is not. An expression with a typo after its first value is.
+    """
     found = _VALUE_REFERENCE.search(text)
     if found is None or re.fullmatch(r"[\s{]*(?:\w*\()*", text[: found.start()]):
         return found is not None
@@ -66,7 +70,7 @@ def _looks_like_expression(text: str) -> bool:
 
 
 def facts_in(given: Any) -> list[FactDefinition]:
-    """Those that count, of what stands at the key in a workflow of level 2. Their steps may not be there."""
+    """Return the valid facts in a version 2 `facts` value. The steps that they read may not exist."""
     entries = islice(given.items(), facts_max) if looks_like_facts(given) else ()
     return [_fact(name, text) for name, text in entries if not _fact_problem(name, text)]
 
@@ -74,7 +78,7 @@ def facts_in(given: Any) -> list[FactDefinition]:
 def validate_facts(
     given: Any, steps: Sequence[Step], edges: Sequence[FlowEdge], inputs: Collection[str]
 ) -> Iterator[ValidationIssue]:
-    """Why a workflow with these facts is not taken. `inputs`: those that it declares."""
+    """Yield the problems in `facts` that reject a submission. `inputs` holds the declared input names."""
     if not looks_like_facts(given):
         return
     if len(given) > facts_max:
@@ -109,7 +113,7 @@ def _fact(name: str, text: str) -> FactDefinition:
 
 
 def _fact_problem(name: str, text: Any) -> str:
-    """Whatever the rest of the workflow is."""
+    """Return what is wrong with a fact regardless of the rest of the workflow, or ""."""
     if not FACT_NAME.fullmatch(name):
         return "the name of a fact has up to 64 of A-Z, a-z, 0-9 and _, and no digit first"
     if type(text) is not str or not 0 < len(text) <= fact_chars_max:
@@ -136,7 +140,7 @@ def _fact_problem(name: str, text: Any) -> str:
 
 
 def _outermost_body_owners(steps: Sequence[Step], edges: Sequence[FlowEdge]) -> Mapping[str, str]:
-    """Step -> the outermost loop or approval in whose body it stands."""
+    """Map each step inside a body to the outermost loop or approval that contains it."""
     ports = {
         step.id: REMIND if step.type == "approval" else SHAPES[step.type].loop
         for step in steps

@@ -1,4 +1,4 @@
-"""What the name in `link(…)` means in a workflow: the question of one approval, or a signal. Pure."""
+"""Resolves the name in `link(…)` to an approval or a signal of the workflow, without side effects."""
 
 from __future__ import annotations
 
@@ -13,18 +13,21 @@ WAITING_TYPES: Final = ("wait_signal", "approval")
 
 
 def signal_of(step: StepPlan) -> object:
-    """What a step that waits calls its signal, as it is written: a text, unless the step is wrong."""
+    """Return the unrendered signal name of a waiting step. It is a string unless the step is invalid."""
     return signal_name(step.id, step.type, step.step.data or {})
 
 
 def has_link(step: StepPlan) -> bool:
-    """Is it an approval that whoever has its link may read and answer?"""
+    """Return whether the step is an approval that anyone with its signed link may read and decide."""
     return step.type == "approval" and (step.step.raw or {}).get("link") is True
 
 
 class LinkedApprovals:
-    """The approvals of a plan that say `"link": true`. One is meant by its id, unless a signal is called so, and by its
-    signal, unless another step waits for that too."""
+    """An index of the approvals in a plan that have `"link": true`.
+
+    An approval can be named by its ID, unless a signal has that name. It can also be named by its signal, unless
+    another step waits for the same signal.
+    """
 
     def __init__(self, plan: Plan) -> None:
         waiting = [step for step in plan.steps if step.type in WAITING_TYPES]
@@ -43,9 +46,11 @@ class LinkedApprovals:
         }
 
     def depth(self, approval: StepPlan, step: int) -> int:
-        """How many loops stand around a question: so much of its own loop path names it for the step of this index.
+        """Return the number of loops that enclose an approval.
 
-        Raises ExpressionError if the step is outside of one of them."""
+        That many entries of the loop path of `step` identify the approval. Raises `ExpressionError` if `step` is
+        outside one of those loops.
+        """
         approval_loops = self._loops(approval.index)
         if self._loops(step)[: len(approval_loops)] != approval_loops:
             raise ExpressionError(

@@ -1,6 +1,6 @@
-"""The loader of level 2: every problem with its place, nothing passed over.
+"""The strict loader of language version 2, which reports every problem with its path.
 
-A step's data becomes `Data`: numbers as floats, with the template of its texts and the expressions it holds, compiled.
+A step's data becomes `StepData`, with numbers as floats and with its templates and expressions compiled.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from node.language.values import from_json
 
 ID_LENGTH_MAX: Final = 200
 PROBLEMS_MAX: Final = 100
-HINTS_MAX: Final = 20  # problems for which a name that was meant is looked for
+HINTS_MAX: Final = 20  # Only this many problems get a spelling suggestion.
 HINT_NAMES_MAX: Final = 1000
 _OPEN: Final = StepShape(open=True)
 
@@ -49,9 +49,9 @@ _OPEN: Final = StepShape(open=True)
 def load(
     tree: Mapping[str, Any], canonical: bytes, step_types: Mapping[str, StepType], packages: Packages
 ) -> Definition:
-    """The definition of a parsed payload. `step_types` may hold types of the user's beside the built-in ones.
+    """Build the definition from a parsed payload. `step_types` may include custom types.
 
-    Raises LoadError with every problem; a type that was meant is looked for in `packages` too.
+    Raises `LoadError` with every problem. Suggestions for an unknown type also come from `packages`.
     """
     own = {name: step_type for name, step_type in step_types.items() if name not in LEVEL1}
     loader = _Loader(own, packages)
@@ -78,7 +78,7 @@ class _Loader:
         self.problems.append(ValidationIssue(path, message))
 
     def hint(self, wrong: str, known: Iterable[str]) -> str:
-        """What was meant, perhaps: only for the problems that are shown, since looking takes time."""
+        """Return a "did you mean" suffix, or "". Only the first problems get one, because the search is slow."""
         if len(self.problems) >= HINTS_MAX or len(wrong) > ID_LENGTH_MAX:
             return ""
         suggestions = get_close_matches(wrong, list(islice(known, HINT_NAMES_MAX)), n=1)
@@ -101,7 +101,7 @@ class _Loader:
             seen.setdefault(step.id, step.index)
         for index, node in enumerate(nodes) if len(steps) < len(nodes) else ():
             if isinstance(node, dict) and type(node.get("id")) is str:
-                seen.setdefault(node["id"], index)  # a step that is refused is still there for its edges
+                seen.setdefault(node["id"], index)  # Edges may still refer to a rejected step.
         flows = tuple(
             edge for index, item in enumerate(edges) if (edge := self.edge(index, item, seen)) is not None
         )
@@ -177,7 +177,8 @@ class _Loader:
         shape = _OPEN if is_users else SHAPES.get(type_name, _OPEN)
         raw = data
         if type_name == "for_each":
-            data = {name: value for name, value in raw.items() if name != "subject"}  # read_marks takes it
+            # `read_classification` parses it.
+            data = {name: value for name, value in raw.items() if name != "subject"}
         for field, message in validate_step_data(type_name, shape, data):
             self.problem(f"{path}.data.{field}", message)
         named = data.get("step") if type_name == "task" else None
@@ -200,11 +201,11 @@ class _Loader:
         return Step(step_id, type_name, fields, raw, self.policy(path, node), index, is_users)
 
     def types_like(self, name: str) -> Iterable[str]:
-        """No built-in type is meant by `mail.send`."""
+        """Return the candidates for a misspelled type. A dotted name such as `mail.send` is never built in."""
         return chain(self.custom_types if "." in name else self.names, step_names(self.packages))
 
     def check_custom_fields(self, path: str, name: str, given: Any) -> None:
-        """What a Python step cannot do without; a template may give all of it."""
+        """Validate the arguments of a Python step. A single template may supply them all."""
         own = self.custom_types.get(name)
         if own is not None and len(self.problems) < PROBLEMS_MAX:
             self.problems += validate_step_arguments(own, given, path, 2)
@@ -237,7 +238,7 @@ class _Loader:
                 elif name != "label":
                     templated[name] = value
             except ExpressionError:
-                continue  # problems_of has said so
+                continue  # `validate_step_data` has already reported it.
         if with_code is not None:
             templated = with_code_quoted(with_code, templated)
         url_templates: dict[str, DataTemplate] = {}

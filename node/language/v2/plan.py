@@ -1,13 +1,13 @@
-"""The plan of a level-2 workflow: by dependency, in parallel, with guards compiled away and loops as scopes.
+"""Plans a version 2 workflow as a dependency graph whose independent steps run in parallel.
 
-- A **guard** (retry, timeout, try_catch) watches the step that feeds it: its settings become that step's policy.
-- An **error edge** goes live when its source has finally failed: those of the `error` port, and those into a guard that
-  catches.
-- The **body** of a loop is what its item port leads to: a scope of its own, run once per item. What
-  stands behind the `remind` port of an approval is a body too, run once per reminder.
-- Expressions that name `node.<id>` add order edges; from inside a body to the outside, at the loop step.
-- Steps that touch state of the whole execution (variables, counter …) must be ordered by paths where they touch the
-  same; otherwise they are put one after the other, since the state travels as one.
+- A guard (`retry`, `timeout`, `try_catch`) applies to the step before it. Its settings become that step's policy.
+- An error edge becomes live when its source has failed permanently. Error edges are those from the `error` port, and
+  those into a guard that catches errors.
+- A loop body is everything downstream of the loop's item port. It is a separate scope that runs once per item. The
+  steps downstream of an approval's `remind` port also form a body, which runs once per reminder.
+- A `node.<id>` reference adds an order edge. For a reference out of a body, the edge leads to the loop step.
+- Steps that use the same shared state (variables, counter and so on) must be ordered by a path. Steps that use
+  different parts of it are serialized automatically, because the state is passed as one value.
 """
 
 from __future__ import annotations
@@ -40,19 +40,19 @@ from node.language.v2.steps.http import READ_METHODS, method_of
 from node.language.values import Value
 
 ITEM: Final = "\0item"
-"""The id under which a body step finds the loop's item among its inputs; no step of a payload can have it."""
+"""The pseudo step ID under which a body step finds the loop item. No real step can have this ID."""
 ERROR_PORT: Final = "error"
 LOOP_DEPTH_MAX: Final = 16
-"""Loops inside loops: each level is a part of the path of every attempt inside."""
+"""The maximum loop nesting. Each level adds an entry to the path of every attempt inside it."""
 SHOWN_MAX: Final = 10
-"""Steps or references that one text names."""
+"""The maximum number of steps or references to list in an error."""
 _APPROVAL_TYPES: Final = ("approval", SAMPLED_APPROVAL)
 _ADDING_TYPES: Final = ("accumulator", "counter")
 _CONTEXT_TYPES: Final = frozenset({"context_variable", "context_constant"})
 
 
 class PlanLayout(NamedTuple):
-    """What compile() finds out; workflow/plan.py puts it into a Plan. Indices count in the order of execution."""
+    """The compiler's output, which node/language/plan.py turns into a `Plan`. Indexes are in execution order."""
 
     order: tuple[int, ...]  # positions in definition.steps
     sources: tuple[tuple[tuple[str, str | None], ...], ...]
@@ -67,21 +67,21 @@ class PlanLayout(NamedTuple):
 
 
 def compile_layout(definition: Definition) -> PlanLayout:
-    """The layout of a loaded definition. Raises LoadError with every problem found."""
+    """Compute the layout of a loaded definition. Raises `LoadError` with every problem found."""
     return _Compiler(definition).compile()
 
 
 def context_names(step: Step) -> list[str | None]:
-    """Those that a `context_variable` or a `context_constant` step sets."""
+    """Return the names that a `context_variable` or `context_constant` step sets."""
     data = step.data or {}
     return [value.get("name") for value in data.get("context_values") or ()] or [data.get("context_name")]
 
 
 def gather(sources: Sequence[tuple[str, str | None]], results: Mapping[str, Value]) -> list[Value] | None:
-    """The inputs of a step: the results that live edges bring, in the order of the edges. None when it is skipped.
+    """Return the results that reach a step over live edges, in edge order, or None if the step is skipped.
 
-    A port that was not taken gives nothing, though its step has run (level 1 hands that on too: graph.inputs_of).
-    A source that has failed gives its failure at the error port.
+    A port that was not taken contributes nothing, even though its step has run. This differs from version 1
+    (`graph.inputs_of`). A failed source delivers its error value on the error port.
     """
     return _gather(sources, results, takes_errors=False)
 
@@ -89,7 +89,7 @@ def gather(sources: Sequence[tuple[str, str | None]], results: Mapping[str, Valu
 def gather_guarded(
     sources: Sequence[tuple[str, str | None]], results: Mapping[str, Value]
 ) -> list[Value] | None:
-    """The input of a guard: the result of the step that it watches, or that step's failure."""
+    """Return the input of a guard: the result or the error value of the guarded step."""
     return _gather(sources, results, takes_errors=True)
 
 
@@ -112,7 +112,7 @@ def _is_live(source: str, handle: str | None, result: Value, takes_errors: bool)
 
 @lru_cache(maxsize=1024)
 def _custom_step_type(step_type: StepType, args: str | None) -> StepType:
-    """A step type of the user's at level 2: its data may hold templates."""
+    """Adapt a custom step type for language version 2, so that its data may contain templates."""
     return with_templates(step_type, SHAPES["task"] if args else StepShape(open=True), args)
 
 
@@ -157,14 +157,14 @@ class _Compiler:
         return self._lay_out(order)
 
     def _plain_handle(self, edge: FlowEdge) -> FlowEdge:
-        """`done` of a loop is the unnamed port."""
+        """Normalize a loop's `done` port to the unnamed port."""
         source = self.steps[edge.source]
         if edge.handle == "done" and source.type not in _APPROVAL_TYPES and self._body_port(source):
             return FlowEdge(edge.source, edge.target, None)
         return edge
 
     def _body_port(self, step: Step) -> str | None:
-        """The port behind which its body stands."""
+        """Return the port that leads to the step's body, or None if it has no body."""
         if step.type in _APPROVAL_TYPES:
             return REMIND if step.id in self.reminded else None
         shape = SHAPES.get(step.type)
@@ -186,7 +186,7 @@ class _Compiler:
                 )
 
     def _ports(self, step: Step) -> tuple[str, ...] | None:
-        """Named ports of a step; None when any name may be one (a value with a `path` of its own)."""
+        """Return the step's named ports, or None if its result can select any port through `path`."""
         shape = shape_of(step)
         if shape is None or step.type in ("task", "http", "set", "visualization", "renderer", "sub_workflow"):
             return None
@@ -207,9 +207,9 @@ class _Compiler:
     # --- loops ----------------------------------------------------------------------------------------------
 
     def _find_scopes(self) -> None:
-        """The innermost loop around each step; problems for cycles and for edges that enter or leave a body.
+        """Find the innermost loop of each step. Report cycles, and edges that cross a body's boundary.
 
-        What a loop's port leads to stands in its body, and so does all that follows from there.
+        A body contains every step that is downstream of the loop's body port.
         """
         targets: dict[str, list[FlowEdge]] = {}
         sources: dict[str, list[FlowEdge]] = {}
@@ -255,7 +255,7 @@ class _Compiler:
         return self.steps[scope].type == "approval"
 
     def _target_scope(self, edge: FlowEdge) -> str:
-        """The scope that an edge leads to, from that of its source."""
+        """Return the scope that an edge leads into."""
         is_entry = edge.handle is not None and edge.handle == self._body_port(self.steps[edge.source])
         return edge.source if is_entry else self.scope_of[edge.source]
 
@@ -317,7 +317,7 @@ class _Compiler:
                 )
 
     def _enclosing_loops(self, step_id: str) -> list[str]:
-        """Ids of the loops around a step, innermost first, then "" for the root."""
+        """Return the IDs of the loops that enclose a step, innermost first, followed by "" for the root."""
         found, scope = [], self.scope_of[step_id]
         while scope:
             found.append(scope)
@@ -331,7 +331,7 @@ class _Compiler:
         return shape is not None and shape.guard
 
     def _find_guards(self) -> dict[str, list[Step]]:
-        """step -> the guards behind it, nearest first; problems for those that watch nothing or too much."""
+        """Map each guarded step to its guards, nearest first. Report guards that do not guard exactly one step."""
         incoming: dict[str, list[FlowEdge]] = {}
         for edge in self.flows:
             incoming.setdefault(edge.target, []).append(edge)
@@ -382,7 +382,7 @@ class _Compiler:
         return found
 
     def _catches(self, step_id: str) -> bool:
-        """Whether a guard, or one behind it, goes on after a failure."""
+        """Return whether this guard, or one downstream of it, continues after a failure."""
         step = self.steps[step_id]
         data = step.data or {}
         if step.type == "try_catch":
@@ -410,7 +410,7 @@ class _Compiler:
     # --- references -----------------------------------------------------------------------------------------
 
     def _find_references(self) -> list[tuple[str, str]]:
-        """(source, target) pairs of steps in the same scope: the target's expressions name the source."""
+        """Return the (source, target) pairs of same-scope steps in which the target references the source."""
         pairs: set[tuple[str, str]] = set()
         self.reads: dict[str, set[str]] = {}
         for step in self.definition.steps:
@@ -428,7 +428,7 @@ class _Compiler:
         return sorted(pairs)
 
     def _intended_step_ids(self, name: str, expression: CompiledExpression) -> Iterator[str]:
-        """Ids of steps that `node.<name>` can only mean if it goes on behind its hyphens: `node.my-step`, `node.1`."""
+        """Yield the step IDs that a reference such as `node.my-step` or `node.1` was probably meant to name."""
         for root, word in sorted(expression.non_identifier_fields):
             if root == "node" and (word == name or (name not in self.steps and word.startswith(f"{name}-"))):
                 parts = word.split("-")
@@ -462,7 +462,7 @@ class _Compiler:
     # --- order ----------------------------------------------------------------------------------------------
 
     def _order(self) -> list[str]:
-        """Ids in an order in which everything comes after what it needs; a body comes behind its loop."""
+        """Return the step IDs in dependency order. A body comes after its loop."""
         pairs = [(edge.source, edge.target) for edge in self.flows]
         order, stuck = _topological_sort(self.steps, pairs + self.references)
         if stuck:
@@ -470,7 +470,7 @@ class _Compiler:
         return order
 
     def _report_late(self, stuck: set[str]) -> None:
-        """References to steps that only run afterwards: the flow itself has no cycle."""
+        """Report references to steps that run later. The edges alone are known to have no cycle."""
         targets: dict[str, list[FlowEdge]] = {}
         for edge in self.flows:
             targets.setdefault(edge.source, []).append(edge)
@@ -488,7 +488,7 @@ class _Compiler:
     # --- shared state ---------------------------------------------------------------------------------------
 
     def _touches(self, step: Step) -> dict[str, bool]:
-        """Shared state that a step touches: name -> whether it changes it."""
+        """Map the name of each piece of shared state that the step uses to whether the step writes it."""
         data = step.data or {}
         if step.type == "variable":
             return {f"variable {data.get('var_name')!r}": data.get("var_op") != "get"}
@@ -499,9 +499,9 @@ class _Compiler:
         return {}
 
     def _order_shared_state(self, order: Sequence[str]) -> list[tuple[str, str]]:
-        """Order edges that put steps with shared state in a row; problems where no path orders two on the same.
+        """Return order edges that serialize the steps with shared state. Report unordered conflicting accesses.
 
-        A step of a body counts as its outermost loop: it runs while that runs.
+        A step in a body counts as its outermost loop, because it runs while that loop runs.
         """
         writers = {
             name for step in self.definition.steps for name, writes in self._touches(step).items() if writes
@@ -549,7 +549,9 @@ class _Compiler:
                 )
 
     def _guaranteed_predecessors(self, order: Sequence[str]) -> dict[str, int]:
-        """step -> bit set of the steps that succeed on every way to it, or in every execution that goes on."""
+        """Map each step to a bit set of the steps that succeed on every path to it, or in every execution that
+        continues.
+        """
         incoming: dict[str, list[FlowEdge]] = {}
         for edge in self.flows:
             incoming.setdefault(edge.target, []).append(edge)
@@ -567,7 +569,10 @@ class _Compiler:
         return {step_id: steps | always for step_id, steps in found.items()}
 
     def _reads_of_state(self, step: Step, writers: set[str] | None) -> dict[str, bool]:
-        """Names that its expressions may read, of `writers` if given; "any variable" when they may read each."""
+        """Return the shared state that the step's expressions may read, limited to `writers` if given.
+
+        The name "any variable" means that they may read every variable.
+        """
         touches: dict[str, bool] = {}
         for expression in step.data.expressions if isinstance(step.data, StepData) else ():
             for kind, root in (("variable", "variables"), ("context", "context")):
@@ -581,13 +586,13 @@ class _Compiler:
         return touches
 
     def _root_step(self, step_id: str) -> str:
-        """The step itself, or the outermost loop around it."""
+        """Return the outermost loop that contains the step, or the step itself if it is in no loop."""
         while self.scope_of[step_id]:
             step_id = self.scope_of[step_id]
         return step_id
 
     def _check_paths(self, order: Sequence[str], touching: Sequence[tuple[str, dict[str, bool]]]) -> None:
-        """Of two steps on the same state, one of which changes it, one must come before the other."""
+        """Report two unordered steps that use the same state, if at least one of them writes it."""
         before = self._ancestors(order)
         wrote: dict[str, int] = {}  # name -> bit set of the steps that changed it so far
         touched: dict[str, int] = {}
@@ -608,7 +613,7 @@ class _Compiler:
                     wrote[every] = wrote.get(every, 0) | bit
 
     def _ancestors(self, order: Sequence[str]) -> dict[str, int]:
-        """step -> bit set (by number) of the steps before it."""
+        """Map each step to a bit set of its ancestors, indexed by step number."""
         before = dict.fromkeys(order, 0)
         incoming: dict[str, list[str]] = {}
         for edge in self.flows:
@@ -674,13 +679,13 @@ class _Compiler:
         orders: Sequence[tuple[int, int]],
         breaks: set[int],
     ) -> tuple[list[list[int]], dict[int, int]]:
-        """A step joins its only predecessor's segment when that is pure so far and leads nowhere else."""
+        """Group steps into segments. A step joins its only predecessor if that is pure and has no other successor."""
         before: dict[int, set[int]] = {index: set() for index in range(len(order))}
         after: dict[int, set[int]] = {index: set() for index in range(len(order))}
         for source, target in [*((s, t) for s, t, _, _ in flows), *orders]:
             before[target].add(source)
             after[source].add(target)
-        # An order edge alone joins nothing: its source may be skipped while its target runs.
+        # An order edge alone never fuses steps, because its source may be skipped while its target runs.
         flowing = {(source, target) for source, target, _, _ in flows}
         groups: list[list[int]] = []
         group_of: dict[int, int] = {}
@@ -725,7 +730,7 @@ class _Compiler:
         exits: dict[int, list[tuple[int, int, str | None]]] = {}
         error_edges: dict[int, list[int]] = {}
         sources = self._sources(order)
-        # The edge that brings a loop's item is always live: the others only say when its segment runs.
+        # The edge that delivers a loop item is always live, so the other edges only delay its segment.
         with_item = {group_of[index] for index, fed in enumerate(sources) if (ITEM, None) in fed}
         for source, target, handle, is_error in flows:
             here, there = group_of[source], group_of[target]
@@ -767,7 +772,7 @@ class _Compiler:
             for edge in self.flows
             if edge.handle != self._body_port(self.steps[edge.source]) or not edge.handle
         }
-        # What others read by name is no end, unless nothing else is.
+        # A step that others reference by name is the final output only if there is no other candidate.
         read = {name for names in self.reads.values() for name in names}
         ends = [index for index, step_id in enumerate(order) if step_id not in inner]
         ends.sort(key=lambda i: (self.steps[order[i]].type in _CONTEXT_TYPES, order[i] in read))
@@ -798,7 +803,7 @@ class _Compiler:
         return [at[step_id] for step_id in order]
 
     def _sources(self, order: Sequence[str]) -> tuple[tuple[tuple[str, str | None], ...], ...]:
-        """What feeds each step: (id, handle) in the order of the payload's edges; ITEM for the loop's item."""
+        """Return each step's sources as (ID, handle) pairs in edge order, with `ITEM` for the loop item."""
         found: dict[str, list[tuple[str, str | None]]] = {}
         for edge in self.flows:
             is_entry = edge.handle is not None and edge.handle == self._body_port(self.steps[edge.source])
@@ -838,20 +843,23 @@ def _with_edges(segments: Sequence[SegmentPlan], edges: Sequence[Edge]) -> tuple
 
 
 def _accumulates(step: Step) -> bool:
-    """Whether it goes on from what the counter or the accumulator has."""
+    """Return whether the step builds on the current value of the counter or accumulator."""
     data = step.data or {}
     resets = data.get("counter_op") == "reset" or type(data.get("initial_value")) in (int, float)
     return step.type == "accumulator" or (step.type == "counter" and not resets)
 
 
 def fields_read(text: str, root: str) -> set[str] | None:
-    """Fields of `root` that an expression reads by name; None when it may read any."""
+    """Return the fields of `root` that an expression reads by name, or None if it may read any."""
     fields = re.findall(rf"\b{root}\s*\??\.\s*([A-Za-z_$][A-Za-z0-9_$]*)", text)
     return set(fields) if len(fields) == len(re.findall(rf"\b{root}\b", text)) else None
 
 
 def _topological_sort(ids: Iterable[str], pairs: Sequence[tuple[str, str]]) -> tuple[list[str], list[str]]:
-    """Ids with each source before its target, roots by id and then breadth first; and those that a cycle holds up."""
+    """Return the IDs in topological order, and the IDs that a cycle blocks.
+
+    Roots come first, sorted by ID. The rest follow breadth first.
+    """
     waiting = dict.fromkeys(ids, 0)
     targets: dict[str, list[str]] = {}
     for source, target in pairs:

@@ -1,7 +1,7 @@
-"""What the data of a level-2 step may hold: the fields of each type, checked at load, and once more when templates are
-filled in.
+"""Describes and validates the data fields of version 2 step types.
 
-A `Shape` is what validation and the JSON Schema know of a type; the words for people are in workflow/catalogue/.
+Data is checked at load time, and again after its templates are rendered. Validation and the JSON Schema both use
+`StepShape`. The user-facing descriptions are in node/language/catalogue/.
 """
 
 from __future__ import annotations
@@ -22,11 +22,14 @@ from thaiyyal.api.workflows.names import LABEL_PATTERN
 
 @dataclass(frozen=True, slots=True)
 class DataField:
-    """One field. `kind`: see KINDS. An expression is never a template; any other text may hold templates, unless the
-    field is `fixed`: then the plan depends on it. `least` and `most` bound a number (for a duration: its seconds).
-    `null`: what it means when a template gives null; without a meaning that is an error. A null that is written out is
-    a field left out. `as_text`: whatever a template gives is taken, and written as a text. `why_fixed`: where the plan
-    is not the reason.
+    """One field of a step type's data.
+
+    - `kind` is a key of `KINDS`. An expression is never a template, but any other string may contain templates.
+    - `fixed` forbids templates, usually because the plan depends on the field. `why_fixed` gives the reason.
+    - `least` and `most` limit a number, or the seconds of a duration.
+    - `null` describes what a null from a template means. If it is empty, such a null is an error. A literal null is the
+      same as an omitted field.
+    - `as_text` accepts any value from a template, which is then converted to text.
     """
 
     name: str
@@ -47,12 +50,16 @@ class DataField:
 
 @dataclass(frozen=True, slots=True)
 class StepShape:
-    """A type of step as its author sees it.
+    """The fields and ports of a step type.
 
-    `ports`: named outputs beside the unnamed one and `error`, which every step has; None: they depend on the data
-    (`switch`). `guard`: the step watches the one that feeds it and is compiled into its policy. `loop`: the port behind
-    which its body stands. `one_of`: at least one of these fields is there. `either`: at most one of these. `open`:
-    fields of any name are allowed. `check`: (place, what is wrong) beyond the kinds of fields.
+    - `ports`: the named outputs, apart from the unnamed and `error` ports that every step has. None if they depend on
+      the data, as for `switch`.
+    - `guard`: the step is compiled into the policy of the step before it.
+    - `loop`: the port that leads to the loop body.
+    - `one_of`: at least one of these fields is required.
+    - `either`: at most one of these fields is allowed.
+    - `open`: unknown fields are allowed.
+    - `check`: yields (path, message) for problems other than wrong field types.
     """
 
     fields: tuple[DataField, ...] = ()
@@ -69,10 +76,13 @@ COLUMN_TYPES: Final = (
     *("text", "number", "decimal_point", "decimal_comma", "boolean"),
     *("date", "day_first", "month_first", "array"),
 )
-"""Of `parse`. `number` finds out whether the point or the comma is the decimal sign, `date` whether the day or the
-month is first; `array` is an element of XML that may be there once or often."""
+"""The column types of the `parse` step.
+
+`number` detects the decimal separator, and `date` detects whether the day or the month comes first. `array` is an XML
+element that may occur once or several times.
+"""
 DURATION_S_MAX: Final = 3e9
-"""About a hundred years: what a timer can hold."""
+"""The longest duration that a timer supports, about a hundred years."""
 VERSION_MAX: Final = 2**31
 VERSION_TEXT: Final = re.compile(f"{LABEL_PATTERN}|[1-9][0-9]{{0,9}}")
 _INTEGER_MAX: Final = 2**53
@@ -118,7 +128,7 @@ def _is_duration(value: Any) -> bool:
 
 
 def duration_s(value: Any) -> float | None:
-    """Seconds of a duration: a number of seconds, or text such as "5s", "1h30m" or "3d"; None when it is neither."""
+    """Convert a number of seconds, or a string such as "1h30m" or "3d", to seconds. Return None if invalid."""
     if type(value) is not str:
         return float(value) if _is_number(value) and abs(value) < _INTEGER_MAX else None
     try:
@@ -128,7 +138,7 @@ def duration_s(value: Any) -> float | None:
 
 
 def _duration_problem(value: Any, least: float, most: float) -> str | None:
-    """With what was given: it may come from a template."""
+    """Return what is wrong with a duration, or None. The message quotes the value, which may come from a template."""
     if type(value) is str:
         try:
             seconds, shown = parse_duration_or_days(value) / 1e9, repr(value[:40])
@@ -171,7 +181,7 @@ def _are_cases(value: Any) -> bool:
 
 
 def has_template(value: Any) -> bool:
-    """Whether a template stands anywhere in a piece of data."""
+    """Return whether any string in the nested data contains a template."""
     if type(value) is str:
         return "{{" in value
     if isinstance(value, list):
@@ -180,7 +190,7 @@ def has_template(value: Any) -> bool:
 
 
 def validate_step_data(type_name: str, shape: StepShape, data: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """(field, what is wrong) for each fault of a step's data as in the payload; templates are taken on trust."""
+    """Return (field, message) for each problem in a step's source data. Template values are not checked yet."""
     found: list[tuple[str, str]] = []
     known = {field.name: field for field in shape.fields}
     for name, value in data.items():
@@ -220,7 +230,7 @@ def _problem(field: DataField, value: Any) -> str | None:
         return _expression_problem(value)
     if field.kind == "cases":
         return _cases_problem(value)
-    if field.kind == "context_values":  # the plan reads its names; what is in it may be templates
+    if field.kind == "context_values":  # The plan needs the names, but the values may be templates.
         return _value_problem(field, value)
     if has_template(value):
         return f"takes no template: {field.why_fixed}" if field.fixed else None
@@ -279,9 +289,10 @@ def _cases_problem(value: Any) -> str | None:
 def rendered_data_problem(
     shape: StepShape, data: Mapping[str, Any], *, has_begun: bool = False
 ) -> str | None:
-    """What is wrong with data whose templates have been filled in; None when it fits.
+    """Return the first problem in data whose templates have been rendered, or None.
 
-    `has_begun`: the step has waited with this data, perhaps since a release that took each null for a field left out.
+    `has_begun` means that the step has already waited with this data. The wait may date from a release that treated
+    every null as an omitted field, so null is then accepted for optional fields.
     """
     for field in shape.fields:
         if field.name not in data:

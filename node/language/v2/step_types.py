@@ -1,7 +1,7 @@
-"""The table of step types of level 2: what runs (`LEVEL2`) and what their data may hold (`SHAPES`).
-What people are told of each type and field is in workflow/catalogue/.
+"""The registry of version 2 step types: their implementations (`LEVEL2`) and data fields (`SHAPES`).
 
-A type that level 1 has and that means the same here runs level 1's function on plain values (`_lifted`).
+A type that means the same as in version 1 runs the version 1 function on plain values (`_adapt_level1_type`). The
+user-facing descriptions are in node/language/catalogue/.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from node.language.v2.steps.v1_variants import VARIANTS
 from node.language.values import Value, with_floats
 
 _ARRAY_STEPS = frozenset({"slice", "chunk", "reverse", "sample", "compact", "transpose"})
-"""Level-1 functions that work on an array in their first input."""
+"""Version 1 step types whose first input is an array."""
 
 # fmt: off
 _SAME_AS_LEVEL1 = (
@@ -42,7 +42,7 @@ _SAME_AS_LEVEL1 = (
 _EXACT_VALUE_TYPES = frozenset(
     {"number", "context_variable", "context_constant", "zip", "accumulator", "counter", "range"}
 )
-"""Types that take values of their data as they are, long numbers and bytes too."""
+"""Step types that use their data values unconverted, including big integers and bytes."""
 
 _KIND_OF_LEVEL1: Final[Mapping[str, str]] = {
     "string": "text",
@@ -63,7 +63,7 @@ _NULL_OF_LEVEL1: Final = dict.fromkeys(("context_value", "fill_missing"), "a val
 
 
 def _adapt_level1_type(step_type: StepType) -> StepType:
-    """A level-1 type for level 2: plain inputs and results, errors where level 1 answers with an error object."""
+    """Adapt a version 1 step type so that it returns plain values, and fails instead of returning an error object."""
     run = VARIANTS.get(step_type.name, step_type.run)
     fields, takes_array = step_type.fields, step_type.name in _ARRAY_STEPS
 
@@ -309,11 +309,11 @@ MESSAGE_TYPES: Final = frozenset({"approval", "fail", "log"})
 """Step types whose templates build a text for people to read."""
 
 OVERRIDABLE_TYPES: Final = frozenset({analytics.ANALYTICS})
-"""Built-in types that are younger than users' own: where a module has a type of that name, it is the module's."""
+"""Built-in types that a custom type of the same name overrides, because the custom type may be older."""
 
 
 def shape_of(step: Step) -> StepShape | None:
-    """None for a step of a user's type."""
+    """Return the shape of a built-in step, or None for a custom step."""
     return None if step.overrides_builtin else SHAPES.get(step.type)
 
 
@@ -326,7 +326,7 @@ def _render_step(
     *,
     has_begun: bool,
 ) -> Step:
-    """The step with its templates filled in and checked; itself when it has none."""
+    """Return the step with its templates rendered and validated, or unchanged if it has none."""
     data = step.data
     if not isinstance(data, StepData) or data.template is None:
         return step
@@ -347,7 +347,7 @@ def _render_step(
 
 
 def with_templates(step_type: StepType, shape: StepShape, args: str | None = None) -> StepType:
-    """The step type on data whose templates are filled in; with `args` the function gets only that field of it."""
+    """Wrap a step type so that it receives rendered data. With `args`, it receives only that field."""
     run, wait = step_type.run, step_type.wait
 
     def prepared(
@@ -424,4 +424,4 @@ LEVEL2: Final[Mapping[str, StepType]] = MappingProxyType(
     {step_type.name: with_templates(step_type, SHAPES[step_type.name]) for step_type in _NATIVE_TYPES}
     | {name: with_templates(_adapt_level1_type(LEVEL1[name]), SHAPES[name]) for name in _SAME_AS_LEVEL1}
 )
-"""`task` is not in the table: which function it runs stands in its data (workflow/level2/plan.py)."""
+"""The built-in step types, except `task`, whose data names its function (node/language/v2/plan.py)."""

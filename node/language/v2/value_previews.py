@@ -1,6 +1,6 @@
-"""The beginning of a value, for texts that say which one is meant: the item of a loop, the element of an array.
+"""Builds short previews that identify a loop item or an array element in messages.
 
-Replicas compute it while they apply the log: another text for the same value is another rule of `apply`.
+Replicas compute previews while they apply the Raft log, so changing the output changes the behavior of `apply`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ CHARS_MAX: Final = 80
 
 
 def preview_value(value: Value) -> str:
-    """As JSON in one line, cut behind CHARS_MAX."""
+    """Return the value as one line of JSON, truncated after `CHARS_MAX` characters."""
     text = ""
     for piece in _pieces(value if isinstance(value, (dict, list)) else to_plain_value(value)):
         text += piece
@@ -28,7 +28,7 @@ def preview_value(value: Value) -> str:
 
 
 def describe_element(at: int, item: Value) -> str:
-    """For error texts; what is between the ticks does not count where errors are compared (node/coordinator)."""
+    """Describe an array element for an error. The coordinator ignores the backticked part when it compares errors."""
     return f"element {at}, `{preview_value(item).replace('`', ' ')}`"
 
 

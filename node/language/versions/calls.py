@@ -1,6 +1,6 @@
-"""Which registered workflows a definition starts, and which of these calls another version of them breaks.
+"""Finds a definition's sub-workflow calls, and the calls that a new version of the callee would break.
 
-It reads parsed payloads, and passes over what is wrong in them: that is the loader's to say.
+The functions take parsed definitions and skip invalid parts, which the loader reports.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from thaiyyal.api.workflows.names import VersionPin, split_name
 
 
 class SubWorkflowCall(NamedTuple):
-    """A start of a registered workflow. `inputs`: the names that it gives; None: they are computed."""
+    """A step that starts a registered workflow. `inputs` has the names passed, or is None if they are computed."""
 
     step: str
     workflow_id: str
@@ -22,14 +22,14 @@ class SubWorkflowCall(NamedTuple):
 
 
 class InputChanges(NamedTuple):
-    """Inputs that a caller has to give and did not have to, and those that are not declared any more."""
+    """The inputs that have become required, and those that have been removed (`gone`)."""
 
     required: tuple[str, ...] = ()
     gone: tuple[str, ...] = ()
 
 
 def find_sub_workflow_calls(tree: Any) -> list[SubWorkflowCall]:
-    """Of its `sub_workflow` steps, where the name and the version are written out."""
+    """Return the calls of the `sub_workflow` steps whose workflow name and version are literals."""
     calls = []
     edge_targets = {str(edge.get("target")) for edge in _objects(tree, "edges")}
     for step in _objects(tree, "nodes"):
@@ -39,7 +39,7 @@ def find_sub_workflow_calls(tree: Any) -> list[SubWorkflowCall]:
         name, version, given = data.get("workflow_id"), data.get("version"), data.get("inputs")
         if not isinstance(name, str) or "{{" in name:
             continue
-        if given is None and id not in edge_targets:  # else it hands on what it gets
+        if given is None and id not in edge_targets:  # with an incoming edge, the step forwards its input
             given = {}
         with suppress(ValueError):
             called = split_name(name, version if type(version) is str else _version_text(version))
@@ -48,14 +48,14 @@ def find_sub_workflow_calls(tree: Any) -> list[SubWorkflowCall]:
 
 
 def input_changes(before: Any, after: Any) -> InputChanges:
-    """Between two definitions, sorted."""
+    """Return the input changes between two definitions, sorted by name."""
     old, new = declared_inputs(before), declared_inputs(after)
     required = [name for name, is_needed in new.items() if is_needed and not old.get(name)]
     return InputChanges(tuple(sorted(required)), tuple(sorted(old.keys() - new.keys())))
 
 
 def describe_breakage(call: SubWorkflowCall, changes: InputChanges) -> str:
-    """Empty where it is not, and cannot be."""
+    """Explain how the changes break or may break the call. Return an empty string if they cannot."""
     if call.inputs is None:
         return (
             f"its inputs are computed, and have to have {_format_names(changes.required)}"
@@ -70,12 +70,15 @@ def describe_breakage(call: SubWorkflowCall, changes: InputChanges) -> str:
 
 
 def surely_fails(call: SubWorkflowCall, changes: InputChanges) -> bool:
-    """Only such a call stops anybody. An input that is gone is passed over, and computed ones may be right."""
+    """Return whether the call certainly omits a required input. Only such calls block a new version.
+
+    Removed inputs are ignored at run time, and computed inputs may be correct.
+    """
     return call.inputs is not None and not call.inputs.issuperset(changes.required)
 
 
 def declared_inputs(tree: Any) -> dict[str, bool]:
-    """By name: does a start have to give it?"""
+    """Map each declared input's name to whether the caller must provide it."""
     inputs = tree.get("inputs") if isinstance(tree, dict) else None
     if not isinstance(inputs, dict) or not (str(tree.get("language")) == "2" or is_input_declaration(inputs)):
         return {}

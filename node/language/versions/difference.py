@@ -1,6 +1,6 @@
-"""What has changed between two definitions, by step and field, as web/src/parts/difference.ts has it.
+"""Diffs two definitions by step and field, in the same way as web/src/parts/difference.ts.
 
-Trees are those of `layout.tree_of`, and need not be valid workflows.
+The trees come from `layout.parse_tree`, and need not be valid workflows.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from node.language.versions.layout import as_json
 
 Tree = dict[str, Any]
 ABSENT: Final[Any] = object()
-"""In the place of a value that a side does not have; None is JSON's null."""
+"""The sentinel for a value that is missing on one side. None represents JSON null."""
 GRAPH_KEYS: Final = ("nodes", "edges")
 
 
 class EdgeKey(NamedTuple):
-    """What makes an edge the same one in two definitions. Two may be alike, as where a value is added to itself."""
+    """Identifies an edge across definitions. `twin` numbers duplicate edges, as when a value is added to itself."""
 
     source: str
     handle: str
@@ -33,7 +33,10 @@ class EdgeKey(NamedTuple):
 
 
 class DefinitionChange(NamedTuple):
-    """`name`: of the step or the edge. `field` is dotted; "": all of it."""
+    """One difference between two definitions.
+
+    `name` identifies the step or edge. `field` is a dotted path, or empty if the change affects the whole item.
+    """
 
     of: Literal["workflow", "step", "edge"]
     name: str
@@ -43,12 +46,12 @@ class DefinitionChange(NamedTuple):
 
     @property
     def kind(self) -> str:
-        """added, removed or changed."""
+        """The kind of change: `added`, `removed` or `changed`."""
         return "added" if self.before is ABSENT else "removed" if self.after is ABSENT else "changed"
 
 
 def diff_definitions(before: Tree, after: Tree) -> list[DefinitionChange]:
-    """Empty exactly if both are one version (meaning.py)."""
+    """Return the changes. The list is empty exactly if both are the same version (see `fingerprint.py`)."""
     before, after = strip_layout(before), strip_layout(after)
     changes = list(_diff_graphs(before, after)) if is_graph(before) and is_graph(after) else []
     changes = changes or [DefinitionChange("workflow", "", *found) for found in _diff_fields(before, after)]
@@ -56,7 +59,7 @@ def diff_definitions(before: Tree, after: Tree) -> list[DefinitionChange]:
 
 
 def change_to_json(change: DefinitionChange) -> Tree:
-    """For programs."""
+    """Return the change as a JSON object, omitting an absent side."""
     return {
         "kind": change.kind,
         **{name: value for name, value in change._asdict().items() if value is not ABSENT},
@@ -64,29 +67,29 @@ def change_to_json(change: DefinitionChange) -> Tree:
 
 
 def summarize_changes(changes: Iterable[DefinitionChange]) -> str:
-    """In a line: `1 field changed, 2 edges added`."""
+    """Return a one-line summary, such as `1 field changed, 2 edges added`."""
     counts = Counter(("field", "changed") if each.field else (each.of, each.kind) for each in changes)
     return ", ".join(f"{count} {what}{'s' * (count != 1)} {how}" for (what, how), count in counts.items())
 
 
 def is_graph(tree: Tree) -> bool:
-    """Whether its steps can be told apart by their ids, and its edges have two ends."""
+    """Return whether every step has a unique id, and every edge has a source and a target."""
     nodes, edges = (tree.get(name) or [] for name in GRAPH_KEYS)
     return has_ids(nodes) and _all_have(edges, "source") and _all_have(edges, "target")
 
 
 def has_ids(items: Any) -> bool:
-    """Whether it is an array of objects, each with an id of its own."""
+    """Return whether `items` is an array of objects with unique ids."""
     return _all_have(items, "id") and len({item["id"] for item in items}) == len(items)
 
 
 def steps_of(tree: Tree) -> dict[str, Tree]:
-    """Of a graph, by id."""
+    """Return a graph's steps by id."""
     return {step["id"]: step for step in tree.get("nodes") or ()}
 
 
 def edges_of(tree: Tree) -> dict[EdgeKey, Tree]:
-    """Of a graph, in their order."""
+    """Return a graph's edges by key, in their original order."""
     found, seen = {}, Counter[tuple[str, ...]]()
     for edge in tree.get("edges") or ():
         handle = _text(edge.get("sourceHandle") or edge.get("condition"))
@@ -97,7 +100,7 @@ def edges_of(tree: Tree) -> dict[EdgeKey, Tree]:
 
 
 def by_target(edges: Iterable[EdgeKey]) -> dict[str, list[EdgeKey]]:
-    """A step gets its inputs in this order."""
+    """Group edges by target step, in the order in which each step receives its inputs."""
     found: dict[str, list[EdgeKey]] = {}
     for key in edges:
         found.setdefault(key.target, []).append(key)
@@ -129,7 +132,7 @@ def _diff_graphs(before: Tree, after: Tree) -> Iterator[DefinitionChange]:
 
 
 def key_order_changes(before: Tree, after: Tree) -> Iterator[DefinitionChange]:
-    """Objects whose keys have another order, where that counts."""
+    """Yield a change for each object whose key order is significant and has changed."""
     values = order_sensitive_values(before)
     for (step, field), value in order_sensitive_values(after).items():
         for path, old, new in _moved_keys(values.get((step, field)), value, field):
@@ -137,7 +140,7 @@ def key_order_changes(before: Tree, after: Tree) -> Iterator[DefinitionChange]:
 
 
 def is_reordered(before: Iterable[Hashable], after: Iterable[Hashable]) -> bool:
-    """Whether what both have is in another order."""
+    """Return whether the items common to both sequences are in a different order."""
     both = set(before) & set(after)
     return [key for key in before if key in both] != [key for key in after if key in both]
 
@@ -154,7 +157,7 @@ def _moved_keys(before: Any, after: Any, path: str) -> Iterator[tuple[str, list[
 
 
 def _diff_fields(before: Any, after: Any, *path: str) -> Iterator[tuple[str, Any, Any]]:
-    """Objects are opened, arrays are compared whole."""
+    """Yield (path, before, after) for each difference. Objects are compared by key, and arrays as a whole."""
     if isinstance(before, dict) and isinstance(after, dict):
         for name in before | after:
             yield from _diff_fields(before.get(name, ABSENT), after.get(name, ABSENT), *path, name or '""')

@@ -1,7 +1,8 @@
-"""What a version is: a definition without what only its drawing has, and without the order of keys.
+"""The fingerprint that identifies a workflow version. It ignores the editor layout and most key order.
 
-The hash is stored with each version, so what goes into it is a format. Steps and edges keep their order: that of edges
-is the order of a step's inputs. So do keys that may become the columns of a table or the elements of XML.
+The hash is stored with each version, so its input is a persistent format. The order of steps and edges is significant,
+and that of edges determines the order of a step's inputs. So is the order of keys that may become table columns or XML
+elements.
 """
 
 from __future__ import annotations
@@ -19,18 +20,18 @@ STEP_LAYOUT_KEYS: Final = frozenset(
 )
 CANVAS_LAYOUT_KEYS: Final = STEP_LAYOUT_KEYS | {"viewport", "_notes"}
 EDGE_FLOW_KEYS: Final = frozenset({"source", "target", "sourcehandle", "condition"})
-"""All that the engine reads of an edge, folded."""
+"""The case-folded keys that the engine reads from an edge."""
 
 
 def parse_definition_json(payload: bytes | str) -> Any:
-    """JSON whose numbers are `NumberText`. Raises ValueError, RecursionError."""
+    """Parse JSON, with numbers as `NumberText`. Raises `ValueError` or `RecursionError`."""
     return json.loads(
         payload, object_pairs_hook=object_from_pairs, parse_int=NumberText, parse_float=NumberText
     )
 
 
 def definition_fingerprint(payload: bytes | str) -> bytes:
-    """Equal for two payloads that are one version. Raises as `parsed`."""
+    """Return a hash that is equal for payloads of the same version. Raises `ValueError` or `RecursionError`."""
     tree = strip_layout(parse_definition_json(payload))
     in_order = [
         _canonical_text(value, sort=False) for _, value in sorted(order_sensitive_values(tree).items())
@@ -39,8 +40,11 @@ def definition_fingerprint(payload: bytes | str) -> bytes:
 
 
 def order_sensitive_values(tree: Any) -> dict[tuple[str, str], Any]:
-    """Those in which the order of keys counts, by step and field: all that is written as a value, in a workflow that
-    lays values out by their keys. The step of the inputs and their defaults is ""."""
+    """Return the values whose key order is significant, by (step id, field).
+
+    If the output of any `format` step depends on key order, these are all step data and the inputs with their defaults.
+    The inputs have an empty step id.
+    """
     if not isinstance(tree, dict) or str(tree.get("language")) != "2" or type(tree.get("nodes")) is not list:
         return {}
     steps = [step for step in tree["nodes"] if isinstance(step, dict) and isinstance(step.get("data"), dict)]
@@ -66,7 +70,7 @@ def _depends_on_key_order(data: dict[str, Any]) -> bool:
 
 
 def strip_layout(tree: Any) -> Any:
-    """A parsed payload without places, sizes, notes, and the looks of edges."""
+    """Return a parsed definition without positions, sizes, notes and edge styling."""
     if not isinstance(tree, dict):
         return tree
     bare: dict[str, Callable[[Any], Any]] = {"nodes": _bare_step, "edges": _bare_edge}
@@ -89,9 +93,8 @@ def _bare_edge(edge: Any) -> Any:
     if not isinstance(edge, dict):
         return edge
     pairs = [pair for pair in pairs_of(edge) if fold_key(pair[0]) in EDGE_FLOW_KEYS]
-    is_repeated = len({fold_key(key) for key, _ in pairs}) < len(
-        pairs
-    )  # then a null takes back what was said
+    # a null may then override an earlier value
+    is_repeated = len({fold_key(key) for key, _ in pairs}) < len(pairs)
     return object_from_pairs([pair for pair in pairs if is_repeated or pair[1] is not None])
 
 
@@ -102,7 +105,7 @@ def _canonical_text(value: Any, *, sort: bool = True) -> str:
         return f"[{','.join([_canonical_text(each, sort=sort) for each in value])}]"
     if not isinstance(value, dict):
         return json.dumps(value)
-    # Level 1 reads keys in any letter case, and the last one wins: those keep their order.
+    # In language version 1, keys are case-insensitive and the last one wins, so such duplicates retain their order.
     pairs = sorted(pairs_of(value), key=lambda pair: fold_key(pair[0])) if sort else pairs_of(value)
     return (
         "{" + ",".join([f"{json.dumps(key)}:{_canonical_text(each, sort=sort)}" for key, each in pairs]) + "}"
@@ -110,7 +113,10 @@ def _canonical_text(value: Any, *, sort: bool = True) -> str:
 
 
 def normalize_number_text(number: str) -> str:
-    """Whole numbers have all their digits; `1.50` is kept as `1.5`, and a file is compared with what is kept."""
+    """Return a number in its stored form, so that a file can be compared with a stored definition.
+
+    Integers retain all their digits, and `1.50` becomes `1.5`.
+    """
     if number.removeprefix("-").isdigit() or math.isinf(float(number)):
         return number
     return repr(float(number))

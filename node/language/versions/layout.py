@@ -1,4 +1,4 @@
-"""A definition as text again, laid out as the file that it replaces: what has not changed keeps its characters."""
+"""Writes a definition as JSON in the layout of the file that it replaces, preserving unchanged text."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 @dataclass(frozen=True, slots=True)
 class SourceNumber:
-    """Written as it was, and compared as versions are: `1.50` is `1.5`, but `1` is neither `"1"` nor `true`."""
+    """A number that retains its source text, but is compared in its stored form.
+
+    As in version comparison, `1.50` equals `1.5`, but `1` equals neither `"1"` nor `true`.
+    """
 
     text: str = field(compare=False)
     stored: str
@@ -28,7 +31,7 @@ class SourceNumber:
 
 
 def parse_tree(text: str) -> Any:
-    """Of JSON, with a Number for each number."""
+    """Parse JSON, with a `SourceNumber` for each number."""
     return json.loads(text, parse_int=_number, parse_float=_number)
 
 
@@ -37,7 +40,7 @@ def _number(text: str) -> SourceNumber:
 
 
 def as_json(value: Any, indent: str | None = None, margin: str = "") -> str:
-    """A tree as JSON; on one line without `indent`. `margin` begins every line but the first."""
+    """Serialize a tree as JSON, on one line if there is no `indent`. `margin` prefixes all lines but the first."""
     if isinstance(value, SourceNumber):
         return value.text
     if not value or not isinstance(value, dict | list):
@@ -53,8 +56,10 @@ def as_json(value: Any, indent: str | None = None, margin: str = "") -> str:
 
 
 def format_json_like(tree: Any, model: str, other: str | None = None) -> str:
-    """A tree in the layout of the JSON text `model`. What only `other` has keeps the layout of that, if both are
-    indented alike. Lines end with \\n."""
+    """Serialize a tree in the layout of the JSON text `model`. Lines end with a line feed.
+
+    Values that exist only in `other` retain their layout from there, if both texts use the same indentation.
+    """
     indent = _indent_of(model)
     second = (
         _SourceFragment(other.strip(), parse_tree(other)) if other and _indent_of(other) == indent else None
@@ -64,7 +69,7 @@ def format_json_like(tree: Any, model: str, other: str | None = None) -> str:
 
 
 class _SourceFragment(NamedTuple):
-    """A value in a text. `lead`: the space before it; `head`: its key with the colon."""
+    """A value and its source text. `lead` is the preceding whitespace, and `head` is its key with the colon."""
 
     text: str
     value: Any
@@ -103,7 +108,7 @@ def _render(
 
 
 def by_key(value: dict[str, Any] | list[Any]) -> dict[Any, Any]:
-    """Items of arrays are known by what makes them a step or an edge, and by their order."""
+    """Return a container's children by key. Array items are keyed by id, source, target and occurrence."""
     if isinstance(value, dict):
         return value
     found, seen = {}, Counter[str]()
@@ -115,7 +120,7 @@ def by_key(value: dict[str, Any] | list[Any]) -> dict[Any, Any]:
 
 
 def _child_fragments(piece: _SourceFragment | None, like: Any) -> dict[Any, _SourceFragment]:
-    """Its members or items, if it is of the same kind as `like`."""
+    """Return the fragment's members or items by key, or nothing if its type differs from that of `like`."""
     if piece is None or type(piece.value) is not type(like) or not isinstance(like, dict | list):
         return {}
     text, values = piece.text, by_key(piece.value)

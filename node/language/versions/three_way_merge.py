@@ -1,7 +1,8 @@
-"""Two definitions that began from one, as one: three-way, by step and field.
+"""Three-way merge of workflow definitions, by step and field.
 
-The rules are those of the editor (web/src/pages/editor/drafts/merge.ts). Nobody looks at a clean merge before Git
-commits it, so more is a conflict here: two new steps of one id, and changes that are sound alone but not together.
+The rules follow the editor's (web/src/pages/editor/drafts/merge.ts), but are stricter, because Git commits a clean
+merge without review. Two new steps with the same id also conflict here, as do changes that are valid separately but not
+together.
 """
 
 from __future__ import annotations
@@ -30,14 +31,14 @@ from node.language.versions.fingerprint import EDGE_FLOW_KEYS, STEP_LAYOUT_KEYS
 Key = TypeVar("Key")
 
 _LAYOUT_KEYS: Final = STEP_LAYOUT_KEYS | {"x", "y", "viewport"}
-"""Where something stands and how big it is drawn: nobody is asked about that."""
+"""The keys for position and size, which never cause a conflict."""
 _PINNED: Final = "_samples"
 _NOTES: Final = "_notes"
 _REMOVED_NAME_PREFIX: Final = "gone_by_the_merge_"
 
 
 class MergeConflict(NamedTuple):
-    """`step` "": of the workflow itself; `field` "": the whole step."""
+    """A merge conflict. An empty `step` means the workflow itself, and an empty `field` means the whole step."""
 
     step: str
     field: str
@@ -47,14 +48,14 @@ class MergeConflict(NamedTuple):
 
 
 class DefinitionMergeResult(NamedTuple):
-    """`tree` has ours wherever there is a conflict."""
+    """The merged definition and its conflicts. `tree` uses our side wherever there is a conflict."""
 
     tree: Tree
     conflicts: list[MergeConflict]
 
 
 def merge_definitions(base: Tree, ours: Tree, theirs: Tree) -> DefinitionMergeResult:
-    """Of three trees for which `is_graph` holds."""
+    """Merge `ours` and `theirs` against `base`. All three must satisfy `is_graph`."""
     merge, sides = _Merger(), (base, ours, theirs)
     steps = merge.steps(*sides)
     graph = {"nodes": list(steps.values()), "edges": merge.edges(steps, *sides)}
@@ -76,7 +77,7 @@ def merge_definitions(base: Tree, ours: Tree, theirs: Tree) -> DefinitionMergeRe
 class _Merger:
     def __init__(self) -> None:
         self.conflicts: list[MergeConflict] = []
-        self.rescued: set[str] = set()  # steps that stay although theirs has removed them
+        self.rescued: set[str] = set()  # steps retained although their side removed them
 
     def value(self, step: str, path: tuple[str, ...], base: Any, ours: Any, theirs: Any) -> Any:
         if _identical(base, theirs) or _identical(ours, theirs):
@@ -90,7 +91,7 @@ class _Merger:
             lists = [[] if side is ABSENT else side for side in (base, ours, theirs)]
             if all(map(has_ids, lists)):
                 return list(self._notes(*({note["id"]: note for note in side} for side in lists))) or ABSENT
-        is_group = top == _PINNED and len(path) < 3  # who has no pins has none of any kind
+        is_group = top == _PINNED and len(path) < 3  # a missing group of pinned samples counts as empty
         one, other = ({} if is_group and side is ABSENT else side for side in (ours, theirs))
         if type(one) is dict and type(other) is dict and (top != _PINNED or is_group):
             fields = self.fields(step, path, base if type(base) is dict else {}, one, other)
@@ -110,7 +111,7 @@ class _Merger:
         return {name: value for name, value in found.items() if value is not ABSENT}
 
     def _notes(self, *sides: Tree) -> Iterator[Tree]:
-        """Two new ones of one id both stay."""
+        """Merge the notes. If both sides added different notes with one id, ours gets a new id."""
         ids = _merge_order(*sides)
         taken = set(ids)
         for id in ids:
@@ -155,7 +156,11 @@ class _Merger:
         return found
 
     def _step(self, id: str, base: Tree, ours: Tree, theirs: Tree) -> Any:
-        """Settings that were written for one type may mean something else to another, or nothing."""
+        """Merge a step that exists on all sides.
+
+        Changing its type on one side and its data on the other is a conflict, because the data may not suit the new
+        type.
+        """
         for retyped, same_type in ((ours, theirs), (theirs, ours)):
             is_retyped = retyped.get("type") != base.get("type") == same_type.get("type")
             if is_retyped and _settings(same_type) not in (_settings(base), _settings(retyped)):
@@ -202,10 +207,13 @@ class _Merger:
         return [found[turn] for key in found if (turn := next(turns[key.target], None))]
 
     def _divergent_edges(self, *sides: dict[EdgeKey, Tree]) -> Iterator[EdgeKey]:
-        """Their edges in the place of one that we lead to another step: else both steps would run."""
+        """Record a conflict where both sides redirected an edge differently, and yield their new edges.
+
+        The caller drops those edges, because otherwise both target steps would run.
+        """
         base, ours, theirs = (side.keys() for side in sides)
         added = ours - base - theirs, theirs - base - ours
-        fed_by_both = by_target(added[0]).keys() & by_target(added[1]).keys()  # `_inputs` names those
+        fed_by_both = by_target(added[0]).keys() & by_target(added[1]).keys()  # `_inputs` reports these
         one, other = map(_by_outlet, added)
         replaced = (key for key in base - ours - theirs if key.target not in fed_by_both)
         for outlet, (key, *_) in _by_outlet(replaced).items():
@@ -217,7 +225,7 @@ class _Merger:
                 yield from other[outlet]
 
     def _edge(self, key: EdgeKey, base: Tree, ours: Tree, theirs: Tree) -> Tree:
-        """Nobody is asked about its id and its looks."""
+        """Merge an edge. Its id and styling never cause a conflict."""
         inner = _Merger()
         edge = inner.fields(key.target, (), base, ours, theirs)
         self.conflicts += [
@@ -230,7 +238,7 @@ class _Merger:
     def _inputs(
         self, step: str, base: list[EdgeKey], ours: list[EdgeKey], theirs: list[EdgeKey]
     ) -> list[EdgeKey] | None:
-        """The edges to one step, in the order of its operands. None: a conflict."""
+        """Return a step's merged incoming edges in operand order, or None after recording a conflict."""
         if ours == theirs:
             return ours
         original, one, other = set(base), set(ours), set(theirs)
@@ -251,7 +259,7 @@ class _Merger:
 
 
 def _identical(one: Any, other: Any) -> bool:
-    """Also in the order of keys: forms ask in that of their fields."""
+    """Return whether the values are equal including key order, which sets the order of form fields."""
     return bool(one == other) and repr(one) == repr(other)
 
 
@@ -279,7 +287,7 @@ def _by_outlet(edges: Iterable[EdgeKey]) -> dict[tuple[str, str], list[EdgeKey]]
 def _rename_colliding_edges(
     found: dict[EdgeKey, Tree], ours: dict[EdgeKey, Tree], theirs: dict[EdgeKey, Tree]
 ) -> dict[EdgeKey, Tree]:
-    """Their new edges whose id one of our new ones has, too: the Thaiyyal editor draws one edge for an id."""
+    """Return their new edges whose ids collide with ours, with new ids. The editor draws one edge per id."""
     ids = {key: edge["id"] for key, edge in found.items() if type(edge.get("id")) is str}
     taken, own = set(ids.values()), {id for key, id in ids.items() if key not in theirs}
     changed = {}
@@ -291,8 +299,10 @@ def _rename_colliding_edges(
 
 
 def _merge_order(base: Iterable[Key], ours: Iterable[Key], theirs: Iterable[Key]) -> list[Key]:
-    """All keys of both: in our order if we have changed it, else in theirs. What only the other side has stays before
-    the key that follows it there."""
+    """Return the keys of both sides, in our order if we reordered them and otherwise in theirs.
+
+    A key that only the other side has stays before the key that follows it there.
+    """
     leading, other = (ours, theirs) if is_reordered(base, ours) else (theirs, ours)
     before: dict[Key, list[Key]] = {key: [] for key in leading}
     run: list[Key] = []
@@ -315,8 +325,11 @@ def _merge_order(base: Iterable[Key], ours: Iterable[Key], theirs: Iterable[Key]
 
 
 def _interleaved(one: list[Key], other: list[Key], positions: dict[Key, int]) -> list[Key]:
-    """Two runs between the same neighbours. A new key stays on its side of the old ones of its run: where each side
-    has replaced one operand of a subtraction, they do not change places."""
+    """Interleave two runs of keys that lie between the same shared keys.
+
+    A new key retains its position relative to the base keys in its run. If each side replaced one operand of a
+    subtraction, the operands are therefore not swapped.
+    """
     ranked: list[tuple[float, Key]] = []
     for run in (one, other):
         rank = float("inf")
@@ -329,7 +342,7 @@ def _interleaved(one: list[Key], other: list[Key], positions: dict[Key, int]) ->
 
 
 def _new_edges(base: Tree, side: Tree) -> dict[str, set[EdgeKey]]:
-    """By each of their ends."""
+    """Return the edges that `side` added, indexed by both source and target step."""
     found: dict[str, set[EdgeKey]] = {}
     for key in edges_of(side).keys() - edges_of(base).keys():
         for end in (key.source, key.target):
@@ -344,7 +357,7 @@ def _object_at(tree: Any, *path: str) -> Tree:
 
 
 def _non_graph_fields(side: Tree, base: Tree, removed: set[str], rescued: set[str]) -> Tree:
-    """Without the graph. A pinned result goes with its step, and is no reason to ask."""
+    """Return a side without its steps and edges. Pinned results follow their step, without a conflict."""
     rest = {name: None if name in GRAPH_KEYS else value for name, value in side.items()}
     own, missed = _object_at(side, _PINNED, "results"), rescued - steps_of(side).keys()
     results = {id: value for id, value in own.items() if id not in removed}
@@ -356,7 +369,7 @@ def _non_graph_fields(side: Tree, base: Tree, removed: set[str], rescued: set[st
 
 
 def _dangling_references(tree: Tree, base: Tree, ours: Tree, theirs: Tree) -> Iterator[MergeConflict]:
-    """Expressions of one side that read what the other has removed."""
+    """Yield a conflict for each expression that references something that the other side removed."""
     found = list(_references_to_removed(tree, base))
     known = {*_references_to_removed(ours, base), *_references_to_removed(theirs, base)} if found else ()
     for step, field, what in found:
@@ -365,7 +378,10 @@ def _dangling_references(tree: Tree, base: Tree, ours: Tree, theirs: Tree) -> It
 
 
 def _references_to_removed(tree: Tree, base: Tree) -> Iterator[tuple[str, str, str]]:
-    """A field reads a name if renaming changes it: that goes by the parsers of both language levels."""
+    """Yield (step, field, description) for each reference to a removed step, input or variable.
+
+    A field references a name if renaming it changes the field. This reuses the parsers of both language versions.
+    """
     plain = tree | {"language": _language_version(tree), "edges": [], _PINNED: {}}
     unset = (
         names_set_by(base.get("nodes")) - names_set_by(tree.get("nodes")) - _object_at(tree, "inputs").keys()
@@ -385,7 +401,7 @@ def _references_to_removed(tree: Tree, base: Tree) -> Iterator[tuple[str, str, s
 
 
 def _language_version_conflicts(base: Tree, ours: Tree, theirs: Tree) -> Iterator[MergeConflict]:
-    """Steps that one side wrote while the other changed the language level, and with it what they mean."""
+    """Yield a conflict for each step that one side edited while the other changed the language version."""
     if _language_version(ours) == _language_version(theirs):
         return
     old, new = (ours, theirs) if _language_version(ours) == _language_version(base) else (theirs, ours)

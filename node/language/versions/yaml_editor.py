@@ -1,4 +1,4 @@
-"""A YAML text made to mean another tree: what has not changed keeps its characters, comments and anchors included."""
+"""Edits YAML text to match a new tree, preserving unchanged text, including comments and anchors."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from node.language.versions.layout import by_key, parse_tree
 from node.language.versions.yaml_layout import as_flow_yaml, as_yaml
 
 _passes_max: Final = 3
-"""What is changed at an anchor changes its aliases too; the next pass writes those out."""
+"""The limit on editing passes. Editing an anchor also changes its aliases, which the next pass expands."""
 
 
 def edit_yaml_to_match(tree: Any, model: str) -> str | None:
-    """None: `model` cannot be edited to say that."""
+    """Return the YAML text `model` edited to represent `tree`, or None if that is not possible."""
     text = model
     with suppress(SourceInvalid, yaml.YAMLError):
         for passes in range(_passes_max + 1):
@@ -44,7 +44,7 @@ _START_EVENTS: Final = (yaml.StreamStartEvent, yaml.DocumentStartEvent)
 
 @dataclass(slots=True)
 class _Node:
-    """Where a value stands. `kind` None: a scalar or an alias. A block ends with its last line."""
+    """The source span of a value. `kind` is None for a scalar or alias. A block includes its whole last line."""
 
     start: int
     end: int
@@ -56,7 +56,7 @@ class _Node:
 
 
 class _Entry(NamedTuple):
-    """Of a mapping, from its key on; of a sequence, from its dash on. `lead`: what is between it and the one before."""
+    """The span of an entry, starting at its key or dash. `lead` is the text since the previous entry."""
 
     start: int
     end: int
@@ -103,12 +103,13 @@ def _entries(text: str, node: _Node, current: Any) -> dict[Any, _Entry]:
 
 
 def _edit_node(text: str, node: _Node, current: Any, target: Any) -> str | None:
-    """What stands in the place of the node. None: its entry has to be written anew."""
+    """Return the replacement text for the node, or None if its whole entry must be rewritten."""
     if current == target:
         return text[node.start : node.end]
     if node.children and target and {type(target), type(current)} == {node.kind}:
         entries = _entries(text, node, current)
-        if by_key(current).keys() - by_key(target).keys() <= entries.keys():  # else `<<` has brought it
+        # otherwise a removed key comes from `<<`
+        if by_key(current).keys() - by_key(target).keys() <= entries.keys():
             return _edit_collection(text, node, entries, by_key(current), by_key(target))
     if node.is_block or node.start == node.end:
         return None
@@ -120,7 +121,7 @@ def _edit_collection(text: str, node: _Node, entries: dict[Any, _Entry], current
     margin = "\n" + " " * (first.start - text.rfind("\n", 0, first.start) - 1)
     default_lead = margin if node.is_block else ", "
     keys = list(target)
-    if node.kind is dict:  # `<<` is in no tree, and what it brings is in no entry
+    if node.kind is dict:  # `<<` is not in the tree, and the keys that it merges have no entry
         keys = [key for key in entries if key in target or key not in current]
         keys += [
             key
@@ -141,7 +142,7 @@ def _edit_collection(text: str, node: _Node, entries: dict[Any, _Entry], current
 
 
 def _render_entry(node: _Node, key: Any, value: Any) -> str:
-    """An entry, written as its neighbours are."""
+    """Render a new entry in the style of its siblings."""
     if not node.is_block:
         return as_flow_yaml({key: value})[1:-1] if node.kind is dict else as_flow_yaml(value)
     if node.kind is list and not node.children[-1].is_block:

@@ -1,4 +1,4 @@
-"""A definition as YAML again. Comments and anchors are in no tree, so they stay only where the lines can be merged."""
+"""Writes a definition as YAML. Comments and anchors survive a merge only if the lines can be merged."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from node.language.versions.difference import key_order_changes
 from node.language.versions.layout import SourceNumber, as_json, parse_tree
 
 _lines_max: Final = 20_000
-"""Comparing lines takes quadratic time at worst; a longer file is written anew."""
+"""Longer files are regenerated instead of merged, because a line diff can take quadratic time."""
 _NEEDS_QUOTES: Final = re.compile(r"[-+.\d].*|true|false|null|~|<<|", re.IGNORECASE | re.DOTALL)
 
 
 def as_yaml(tree: Any, model: str = "") -> str:
-    """Written anew, with the indentation of `model`."""
+    """Serialize a tree as new YAML, with the indentation of `model`."""
     indent = min(map(len, re.findall(r"^ +(?=[^\s#])", model, re.MULTILINE)), default=2)
     return _emit(_events(tree), indent)
 
 
 def as_flow_yaml(value: Any) -> str:
-    """As YAML that may stand anywhere, also between brackets."""
+    """Serialize a value as single-line YAML that is valid anywhere, including inside brackets."""
     begin = yaml.SequenceStartEvent(None, None, True, flow_style=True)
     return _emit([begin, *_events(value), yaml.SequenceEndEvent()], 2).rstrip()[1:-1]
 
@@ -38,7 +38,7 @@ def _emit(events: Iterable[yaml.Event], indent: int) -> str:
 
 
 def merge_yaml_text(tree: Any, base: str, ours: str, theirs: str) -> tuple[str, list[str]]:
-    """A text that means `tree`, which was merged of these three; and the comments and anchors that it lacks."""
+    """Return YAML for `tree`, the merge of the three texts, and the comments and anchors that were lost."""
     text = None
     if max(side.count("\n") for side in (base, ours, theirs)) <= _lines_max:
         lines = _merge_lines(*(side.removesuffix("\n").split("\n") for side in (base, ours, theirs)))
@@ -51,9 +51,8 @@ def merge_yaml_text(tree: Any, base: str, ours: str, theirs: str) -> tuple[str, 
 
 
 def find_comments_and_anchors(text: str) -> set[str]:
-    """Its comments and anchors."""
     found, end = set(), 0
-    with suppress(yaml.YAMLError):  # JSON with tabs, which has neither
+    with suppress(yaml.YAMLError):  # JSON with tabs fails to scan, but has no comments or anchors
         for token in yaml.scan(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)):
             found.update(re.findall(r"#.*\S", text[end : token.start_mark.index]))
             end = max(end, token.end_mark.index)
@@ -63,7 +62,10 @@ def find_comments_and_anchors(text: str) -> set[str]:
 
 
 def _merge_lines(base: list[str], ours: list[str], theirs: list[str]) -> str:
-    """Bolder than Git, as the result is checked: neighbours may both change, and ours wins where both have."""
+    """Merge by lines, more permissively than Git because the caller verifies the result.
+
+    Changes to adjacent lines do not conflict, and ours wins if both sides changed a line.
+    """
     (our_new, our_lines), (their_new, their_lines) = _edits(base, ours), _edits(base, theirs)
     lines: list[str] = []
     for at in range(len(base) + 1):
@@ -77,7 +79,7 @@ def _merge_lines(base: list[str], ours: list[str], theirs: list[str]) -> str:
 
 
 def _edits(base: list[str], side: list[str]) -> tuple[dict[int, list[str]], dict[int, list[str]]]:
-    """By the number of a line of `base`: what is new before it, and what stands in its place."""
+    """Return the lines inserted before each line of `base`, and the lines that replace it, both by index."""
     new, replaced = {}, {}
     for kind, start, stop, begin, end in SequenceMatcher(None, base, side).get_opcodes():
         if kind == "equal":

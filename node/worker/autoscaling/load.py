@@ -1,8 +1,8 @@
-"""How busy the runners of a pool are, in runners: 2.5 means that two and a half of them did nothing else.
+"""Measures the load of a pool in runners: 2.5 means that two and a half runners were fully busy.
 
-A CPU task keeps its whole runner busy; an I/O task only its share of `io_tasks_max`. Nothing here reads a clock: times
-are monotonic seconds that the pool passes. What is read is a mean over the last seconds, so that it does not matter who
-reads when.
+A CPU task occupies a whole runner, and an I/O task only its share of `io_tasks_max`. This module does not read a clock.
+The pool passes in monotonic seconds. A reading is a moving average over the last few seconds, so it does not depend on
+who reads it or when.
 """
 
 from __future__ import annotations
@@ -16,28 +16,31 @@ if TYPE_CHECKING:
     from node.worker.supervision.supervisor import RunnerSlot
 
 AVERAGING_WINDOW_S: Final = 2.0
-"""Most of a reading is about so long: longer than a heartbeat's interval, shorter than it takes to decide anything."""
+"""The time constant of the moving average: longer than a heartbeat interval, shorter than any decision."""
 READ_S_MIN: Final = 0.1
-"""Who reads sooner gets the last reading."""
+"""The minimum time between readings. An earlier call returns the previous reading."""
 BACKLOG_CLEAR_S: Final = 1.0
-"""What waits here is worth as many runners as would have done it in this time."""
+"""Queued work counts as the number of runners that could finish it in this time."""
 
 
 class BusyTime:
-    """Of one runner: how long CPU tasks ran in it since the last reading."""
+    """Tracks how long one runner has run CPU tasks since the last reading."""
 
     __slots__ = ("_ended_s", "_since")
 
     def __init__(self, now: float) -> None:
-        self._since = now  # up to when everything is counted
+        self._since = now  # time of the last reading
         self._ended_s = 0.0
 
     def ended(self, ran_s: float, now: float) -> None:
-        """A task has ended that ran so long; what of it was before the last reading is counted already."""
+        """Count a task that ran for `ran_s`, except for the part that the last reading already covered."""
         self._ended_s += min(ran_s, now - self._since)
 
     def take(self, now: float, runs_since: float | None) -> float:
-        """The share of the time since the last reading; `runs_since`: of the task that runs now, at the earliest."""
+        """Return the busy fraction of the time since the last reading, and start a new interval.
+
+        `runs_since` is the earliest time at which the running task can have started.
+        """
         span = now - self._since
         busy = self._ended_s
         if runs_since is not None:
@@ -55,7 +58,7 @@ class LoadMeter:
         self._mean = 0.0
 
     def busy(self, now: float, runners: Sequence[RunnerSlot]) -> float:
-        """How many runners were busy of late, in the mean."""
+        """Return the moving average of the number of busy runners."""
         span = now - self._read_at
         if span < READ_S_MIN:
             return self._mean
@@ -68,7 +71,7 @@ class LoadMeter:
         return self._mean
 
     def demand(self, now: float, runners: Sequence[RunnerSlot], backlog: Collection[Dispatch]) -> float:
-        """How many would be busy if there were enough: also with the CPU tasks that wait for a runner."""
+        """Return how many runners would be busy if there were enough for the queued CPU tasks too."""
         backlogged = [runner for runner in runners if runner.cpu > 1]
         waiting = len(backlog) + sum(runner.cpu - 1 for runner in backlogged)
         cost_us = sum(runner.cpu_cost_us for runner in backlogged)
@@ -77,7 +80,7 @@ class LoadMeter:
 
 
 def _runs_since(runner: RunnerSlot) -> float | None:
-    """When its CPU task began, at the earliest."""
+    """Return the earliest time at which the runner's CPU task can have started, if it has one."""
     if not runner.cpu:
         return None
     return next(dispatch.assigned_at for dispatch in runner.tasks.values() if not dispatch.is_io)

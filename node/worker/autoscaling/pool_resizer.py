@@ -1,4 +1,4 @@
-"""Gives a pool as many runners as its load wants, between the bounds that an operator has set."""
+"""Resizes a pool to match its load, within the limits that the operator has set."""
 
 from __future__ import annotations
 
@@ -13,35 +13,35 @@ log = logging.getLogger("thaiyyal.worker")
 
 CHECK_INTERVAL_S: Final = 0.5
 GROW_AFTER_S: Final = 1.0
-"""A runner starts in a fifth of a second: waiting longer would cost more than one too many."""
+"""The delay before growing. A runner starts in 0.2 s, so a longer wait costs more than a surplus runner."""
 SHRINK_AFTER_S: Final = 30.0
-"""An idle runner costs some 35 MB and no CPU; the next peak finds it ready."""
+"""The delay before shrinking. An idle runner costs about 35 MB and no CPU, and is ready for the next peak."""
 
 
 def slot_bounds(least: int, most: int) -> ScalingLimits:
-    """For the runners of one node."""
+    """Return the scaling limits for the runners of one node."""
     return ScalingLimits(least=least, most=most, grow_after_s=GROW_AFTER_S, shrink_after_s=SHRINK_AFTER_S)
 
 
 class ResizablePool(Protocol):
-    """A WorkerPool."""
+    """The methods of `WorkerPool` that resizing needs."""
 
     @property
     def slots(self) -> int:
-        """How many runners there are."""
+        """The current number of runners."""
         ...
 
     def demand(self) -> float:
-        """How many would be busy if there were enough."""
+        """Return how many runners would be busy if there were enough of them."""
         ...
 
     def resize(self, slots: int) -> None:
-        """Have so many."""
+        """Set the number of runners."""
         ...
 
 
 async def follow_load(pool: ResizablePool, bounds: ScalingLimits, on_change: Callable[[int], None]) -> None:
-    """Never returns. `on_change` is told each new number of slots."""
+    """Resize the pool until cancelled, and call `on_change` with each new number of slots."""
     scaler = Scaler(bounds, pool.slots)
     loop = asyncio.get_running_loop()
     while True:

@@ -1,19 +1,22 @@
-"""How many there should be: runners of a node, workers of a cluster. Pure: load and time are arguments.
+"""Decides how many runners a node needs, or how many workers a cluster needs.
 
-Load is counted in runners that are always busy: at 3.2 three would have no pause and more would wait. A number is left
-as it is within a wide band around the load that it is made for, so that a load that wavers moves nothing:
+The module is pure: load and time are arguments. Load is measured in fully busy runners, so at 3.2, three runners would
+never be idle and tasks would queue. The count stays unchanged within a wide band, so that a fluctuating load does not
+cause flapping:
 
-    busy       0 ─────── 0.5 ─────────── 0.7 ─────────── 0.9 ───────►
-               too many: │               ▲               │ too few
-               one fewer would be        what a new number aims at
-               no busier than this
+    utilization   0 ─────── 0.5 ─────────── 0.7 ─────────── 0.9 ───────►
+                  shrink if  │               ▲               │ grow
+                  one fewer would         target after
+                  not exceed this         a change
 
-Too few is acted upon when it has lasted `grow_after_s`, too many when it has lasted `shrink_after_s`; each change
-begins both times anew, so that it can show before the next one. The least load of that time decides how far it grows,
-the highest how far it shrinks.
+The count grows after a shortage has lasted `grow_after_s`, and shrinks after a surplus has lasted `shrink_after_s`.
+Each change resets both timers, so that it can take effect before the next one. Growth is based on the lowest load of
+that period, and shrinking on the highest.
 
-What follows, and tests/property/scaling holds: between `least` and `most` always; a load whose highest value is below
-9/7 of its lowest one moves the number once at the most, however it wavers; a steady load ends in a number that fits.
+tests/property/scaling checks these properties:
+- The count is always between `least` and `most`.
+- A load whose maximum is below 9/7 of its minimum changes the count at most once.
+- A steady load leads to a count that fits it.
 """
 
 from __future__ import annotations
@@ -23,26 +26,26 @@ from dataclasses import dataclass
 from typing import Final
 
 GROW_UTILIZATION: Final = 0.9
-"""Busier than this they are too few: what comes at random waits long already."""
+"""The utilization above which the count grows. At this level, random arrivals already wait long."""
 TARGET_UTILIZATION: Final = 0.7
-"""As busy as they are after a change."""
+"""The utilization that a change aims for."""
 SHRINK_UTILIZATION: Final = 0.5
-"""Where one fewer would be no busier than this, they are too many."""
+"""The count shrinks if one unit fewer would not exceed this utilization."""
 
 
 @dataclass(frozen=True, slots=True)
 class ScalingCapacity:
-    """What a number of them can do: `each` as many runners, beside `base` that are there anyway."""
+    """Converts scaled units to runners: `each` runners per unit, plus `base` that are always there."""
 
     each: float = 1.0
     base: float = 0.0
 
     def of(self, number: int) -> float:
-        """Runners in all."""
+        """Return the total number of runners for `number` units."""
         return self.base + self.each * number
 
     def number_for(self, load: float, busy: float = TARGET_UTILIZATION) -> int:
-        """The least number with which all are no busier than this."""
+        """Return the fewest units that handle `load` at a utilization of at most `busy`."""
         return max(math.ceil((load / busy - self.base) / self.each - 1e-9), 1 if load > 0 >= self.base else 0)
 
 
@@ -51,7 +54,7 @@ ONE_EACH: Final = ScalingCapacity()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScalingLimits:
-    """What the number may be, and how long a reason for another one must last."""
+    """The minimum and maximum count, and how long a shortage or surplus must last before a change."""
 
     least: int
     most: int
@@ -64,19 +67,19 @@ class ScalingLimits:
 
 
 class Scaler:
-    """Decides on one number, from one look at the load to the next. Owner of that number."""
+    """Tracks load readings over time, and maintains the desired count."""
 
     def __init__(self, bounds: ScalingLimits, number: int) -> None:
-        """`number`: how many there are."""
+        """Start from the current count, `number`."""
         self.bounds = bounds
         self.number = min(max(number, bounds.least), bounds.most)
         self._few_since: float | None = None
         self._many_since: float | None = None
-        self._load_least = math.inf  # since there are too few
-        self._load_most = 0.0  # since there are too many
+        self._load_least = math.inf  # during the current shortage
+        self._load_most = 0.0  # during the current surplus
 
     def update(self, now: float, load: float | None, capacity: ScalingCapacity = ONE_EACH) -> int:
-        """How many there should be from now on. None: the load is not known, and what lasted so far counts no more."""
+        """Record a reading and return the desired count. An unknown load (None) resets the timers."""
         bounds, number = self.bounds, self.number
         if load is None:
             self._few_since = self._many_since = None

@@ -1,11 +1,12 @@
-"""The door of a node: whatever a step wants from outside passes here, and the access rules are asked with its name.
+"""The access broker, which checks every outside access of a step against the tenant's policies.
 
-    runner ── FromAsk, a connection ──► Door.check ──► the rules of the tenant (node/rights/steps.py)
-                                           │  └──► listeners: what was used, what was refused
-                                           └──► who serves that kind: the vault, a store, the voters that sign
+    runner ── request, connection ──► AccessBroker.check ──► the tenant's policies
+                                         │  └──► listeners: allowed and refused accesses
+                                         └──► the provider: the vault, a store, the signing voters
 
-A `Visit` is one attempt at the door. What it was given ends with it. Nothing that a runner says of itself is believed
-beyond the steps of the task that it was handed. Everything runs on the node's event loop.
+Policies are evaluated for the step's workload identity (node/authorization/step_evaluator.py). An `AccessSession`
+represents one attempt, and everything granted to it ends with the attempt. A runner is trusted to speak only for the
+steps of the tasks that it was assigned. Everything runs on the node's event loop.
 """
 
 from __future__ import annotations
@@ -30,12 +31,12 @@ from node.worker.hosts.interfaces import DecryptedConnection
 from node.worker.messages import BrokerRequestKind, SegmentKind, TaskFrame, TaskKey
 
 uses_max: Final = 256
-"""Different things that are told of one attempt; further ones are judged all the same."""
+"""The maximum number of distinct accesses reported per attempt. Further ones are still checked."""
 
 NODE_REFUSAL_PREFIX: Final = "this node refuses it: "
-"""What a verdict's problem begins with when the no is not that of a rule, but of the operator or of a bound."""
+"""The prefix of a verdict's `problem` when the operator or a limit refuses, and not a policy."""
 
-_EVALUATORS_MAX: Final = 10_000  # tenants; then their rules are compiled anew
+_EVALUATORS_MAX: Final = 10_000  # tenants; beyond that, the cache is cleared
 _HTTP_STEP_REQUESTS: Final = ("connect", "client", "fared")
 _ACTION_FOR: Final[dict[BrokerRequestKind, StepAction]] = {
     "secret": "secret",
@@ -52,46 +53,52 @@ _ACTION_PHRASES: Final[dict[StepAction, str]] = {
 
 
 class StepRefused(ThaiyyalError):
-    """The rules do not let the step do that; another attempt would fare no better."""
+    """A policy forbids the step's request, so a retry would fail too."""
 
     code = "step_refused"
     definite = True
 
 
 class TenantVaultView(Protocol):
-    """What the cluster keeps for a tenant, as it is known here: a node.cluster.vault_keeper.VaultKeeper."""
+    """This node's view of the policies and secrets of tenants. Implemented by `VaultManager`."""
 
     def rule_texts(self, tenant: str) -> tuple[str, ...]:
-        """The rules of all tenants, then its own."""
+        """Return the cluster-wide policies, followed by the tenant's own."""
         ...
 
     def secrets(self, tenant: str, names: Iterable[str]) -> dict[str, str]:
-        """Those of these that there are. Raises ThaiyyalError."""
+        """Return those of the named secrets that exist. Raises `ThaiyyalError`."""
         ...
 
 
 class LinkedSecretSource(Protocol):
-    """Secrets that live in stores outside: a node.features.secrets.background.LinkedSecrets."""
+    """Provides secrets from external stores. Implemented by `LinkedSecrets`."""
 
     def has_links(self, tenant: str) -> bool: ...
 
     def is_linked(self, tenant: str, name: str) -> bool: ...
 
     def stores_of(self, tenant: str) -> Mapping[str, str]:
-        """Name of each linked secret -> that of its store; on a node with a replica as that has it."""
+        """Return the store name of each linked secret. A node with a replica reads them from it."""
         ...
 
     def expected(self, session: AccessSession) -> list[tuple[str, str]]:
-        """(step, name) of what its steps are likely to ask for, and had better not wait for in a runner."""
+        """Return (step, name) for the secrets to prefetch, so that steps need not wait in a runner."""
         ...
 
     async def secret(self, session: AccessSession, step: str, name: str, *, is_urgent: bool = False) -> Any:
-        """Waits while the store is away; `is_urgent`: only for a moment. Raises ThaiyyalError."""
+        """Fetch a secret. Raises `ThaiyyalError`.
+
+        This waits while the store is unavailable, but only briefly if `is_urgent` is set.
+        """
         ...
 
 
 class HttpConnectionGrant(NamedTuple):
-    """The connection of an `http` step, and its `host:port`. `to_allow`: how an admin would; "": one has."""
+    """The connection of an `http` step, with its `host:port`.
+
+    `allow_hint` explains how an admin can allow the endpoint. It is empty if an admin already has.
+    """
 
     connection: DecryptedConnection
     endpoint: str
@@ -99,7 +106,7 @@ class HttpConnectionGrant(NamedTuple):
 
 
 class AccessSession:
-    """One attempt at the door, from when its plan is known to its outcome."""
+    """The broker's state for one attempt, from the time its plan is known until its outcome."""
 
     __slots__ = (
         "__weakref__",
@@ -131,35 +138,33 @@ class AccessSession:
         self.kind = kind
         self.is_over = False
         self.is_cancelled = False  # The execution is cancelled, and waits for this attempt to finish.
-        self.fetched_secrets: list[
-            tuple[str, Any]
-        ] = []  # (name, value) of the secrets that were fetched for it
+        self.fetched_secrets: list[tuple[str, Any]] = []  # (name, value) pairs
         self.client: HttpConnectionGrant | None = None
-        self.connections = 0  # open ones through the wall that count for it
-        self.hosts: set[str] = set()  # that it has asked for
-        self.refused: tuple[str, ...] = ()  # places that its connections were refused, each once
-        self.hints = 0  # that its runner has given
+        self.connections = 0  # open egress proxy connections that count toward its limit
+        self.hosts: set[str] = set()  # hosts that it has requested
+        self.refused: tuple[str, ...] = ()  # distinct endpoints that it was refused
+        self.hints = 0  # number of access hints from its runner
         self._at_end: list[Callable[[], None]] = []
         self._reported: set[tuple[str, str, str]] = set()
         self._background_tasks: set[asyncio.Task[None]] = set()
         self._waits: dict[object, str] = {}
         self._waits_since = 0.0
-        self.waited_before = 0.0  # seconds, of waits that are over
-        self.on_wait: Callable[[AccessSession], None] | None = None  # `waits_for` has changed
+        self.waited_before = 0.0  # seconds spent in completed waits
+        self.on_wait: Callable[[AccessSession], None] | None = None  # called when `waits_for` changes
 
     def name(self, step: str) -> StepPrincipal:
-        """Of one of its steps."""
+        """Return the workload identity of one of the attempt's steps."""
         return StepPrincipal(self.tenant, self.workflow, step)
 
     def at_end(self, callback: Callable[[], None]) -> None:
-        """Call this when the attempt is over; at once if it is. It must not raise."""
+        """Call `callback` when the attempt ends, or now if it has ended. The callback must not raise."""
         if self.is_over:
             callback()
         else:
             self._at_end.append(callback)
 
     def run(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """In the background, no longer than the attempt lasts."""
+        """Run `work` in a background task that is cancelled when the attempt ends."""
         task = asyncio.get_running_loop().create_task(work, name="at the door")
         self._background_tasks.add(task)
         task.add_done_callback(self._background_tasks.discard)
@@ -167,11 +172,11 @@ class AccessSession:
 
     @property
     def pending_count(self) -> int:
-        """How much of that there is."""
+        """The number of unfinished background tasks."""
         return len(self._background_tasks)
 
     def wait(self, waiter: object, text: str) -> None:
-        """Somebody waits on its behalf, for what the text tells people; "": no more."""
+        """Record a wait on behalf of the attempt. `text` describes it to users, and "" ends it."""
         before = self.waits_for
         if text:
             self._waits[waiter] = text
@@ -188,29 +193,29 @@ class AccessSession:
 
     @property
     def waits_for(self) -> str:
-        """The oldest of these texts; "": none."""
+        """The description of the oldest current wait, or "" if there is none."""
         return next(iter(self._waits.values()), "")
 
     @property
     def waited_s(self) -> float:
-        """What does not count against its time limit."""
+        """The total waiting time, which does not count against the attempt's time limit."""
         return self.waited_before + (clocks.awake() - self._waits_since if self._waits else 0.0)
 
     def record_if_new(self, step: str, action: str, resource: str) -> bool:
-        """Has this not been told of it yet? From here on it has."""
+        """Record an access as reported. Return False if it already was, or if `uses_max` is reached."""
         if (step, action, resource) in self._reported or len(self._reported) >= uses_max:
             return False
         self._reported.add((step, action, resource))
         return True
 
     def was_refused_host(self, host: str) -> bool:
-        """That it was refused some port of it?"""
+        """Return whether a refused connection to any port of `host` has been reported."""
         return any(
             what == "connect no" and resource.startswith(f"{host}:") for _, what, resource in self._reported
         )
 
     def end(self) -> None:
-        """The attempt has its outcome."""
+        """Cancel the background tasks and run the `at_end` callbacks. Called when the attempt ends."""
         self.is_over = True
         for task in self._background_tasks:
             task.cancel()
@@ -219,7 +224,7 @@ class AccessSession:
 
 
 class AccessEvent(NamedTuple):
-    """A step wanted something, and this is what the rules said. Told once for each attempt."""
+    """An access that a step requested, with the policy verdict. Reported once per attempt."""
 
     session: AccessSession
     step: str
@@ -229,49 +234,48 @@ class AccessEvent(NamedTuple):
 
 
 ResourceProvider = Callable[[AccessSession, str, str], Awaitable[Any]]
-"""(visit, step, thing) -> what the step gets. Raises ThaiyyalError."""
+"""A function (session, step, resource) that returns the value for the step. Raises `ThaiyyalError`."""
 
 
 class AccessBroker:
-    """One for each node. Features add what it serves, and listen to what passes."""
+    """Authorizes and serves the requests of steps on one node. Features add providers and listeners."""
 
     def __init__(self, vault: TenantVaultView) -> None:
         self._vault = vault
         self._providers: dict[BrokerRequestKind, ResourceProvider] = {"secret": self.stored_secret}
         self._linked: LinkedSecretSource | None = None
-        self._evaluators: dict[
-            str, tuple[tuple[str, ...], StepPolicyEvaluator]
-        ] = {}  # by tenant, with their texts
+        # by tenant, with the policy texts
+        self._evaluators: dict[str, tuple[tuple[str, ...], StepPolicyEvaluator]] = {}
         self._listeners: list[Callable[[AccessEvent], None]] = []
         self._failure_listeners: list[Callable[[AccessSession, str, str], None]] = []
-        self.connections = 0  # open ones through all walls
+        self.connections = 0  # open egress proxy connections of all sandboxes
 
     def register_provider(self, what: BrokerRequestKind, provider: ResourceProvider) -> None:
-        """From here on this gives things of that kind, once the rules have said yes."""
+        """Set the provider that serves requests of this kind once the policies have allowed them."""
         self._providers[what] = provider
 
     def stored_secrets(self, tenant: str, names: Iterable[str]) -> dict[str, str]:
-        """Those of these that the cluster keeps. Raises KeyMissing."""
+        """Return those of the named secrets that the cluster stores. Raises `KeyMissing`."""
         return self._vault.secrets(tenant, names)
 
     def set_linked_secrets(self, linked: LinkedSecretSource) -> None:
-        """From here on secrets may live outside."""
+        """Set the source of the secrets that live in external stores."""
         self._linked = linked
 
     def has_links(self, tenant: str) -> bool:
-        """Then a store decides by the names of the tenant's steps."""
+        """Return whether the tenant has linked secrets, which a store grants by workload identity."""
         return self._linked is not None and self._linked.has_links(tenant)
 
     def is_linked(self, tenant: str, name: str) -> bool:
-        """Of a secret."""
+        """Return whether the secret lives in an external store."""
         return self._linked is not None and self._linked.is_linked(tenant, name)
 
     def stores_of(self, tenant: str) -> Mapping[str, str]:
-        """See Linked."""
+        """Return the store name of each of the tenant's linked secrets."""
         return self._linked.stores_of(tenant) if self._linked is not None else {}
 
     def expected(self, session: AccessSession) -> list[tuple[str, str]]:
-        """See Linked; only what the rules allow."""
+        """Return (step, name) for the linked secrets to prefetch, as far as the policies allow them."""
         found = self._linked.expected(session) if self._linked is not None else ()
         return [
             (step, name)
@@ -280,21 +284,24 @@ class AccessBroker:
         ]
 
     def listen(self, listener: Callable[[AccessEvent], None]) -> None:
-        """It must not raise."""
+        """Add a listener for access events. It must not raise."""
         self._listeners.append(listener)
 
     def listen_for_failures(self, listener: Callable[[AccessSession, str, str], None]) -> None:
-        """(visit, step, text) of a connection that failed outside, where the step cannot see why. It must not raise."""
+        """Add a listener for connections that fail outside the sandbox, where the step cannot see why.
+
+        The listener receives (session, step, text) and must not raise.
+        """
         self._failure_listeners.append(listener)
 
     def report_failure(self, session: AccessSession, step: str, text: str) -> None:
-        """To these, unless they have heard the same of this attempt."""
+        """Notify the failure listeners, unless this failure was already reported for the attempt."""
         if session.record_if_new(step, "failure", text):
             for listener in self._failure_listeners:
                 listener(session, step, text)
 
     def policy_evaluator(self, tenant: str) -> StepPolicyEvaluator | None:
-        """By the newest rules that are known here; None: there are none."""
+        """Return the evaluator for the tenant's latest known policies, or None if there are none."""
         texts = self._vault.rule_texts(tenant)
         if not texts:
             return None
@@ -306,21 +313,21 @@ class AccessBroker:
         return known[1]
 
     def has_egress_policy(self, tenant: str) -> bool:
-        """Does a rule for it name `connect`?"""
+        """Return whether any policy of the tenant names the `connect` action."""
         evaluator = self.policy_evaluator(tenant)
         return evaluator is not None and evaluator.requires_sandbox
 
     def verdict(
         self, session: AccessSession, step: str, action: StepAction, resource: str, *, is_public: bool = False
     ) -> AuthorizationDecision:
-        """What the rules say; nobody is told."""
+        """Evaluate the policies without notifying the listeners."""
         evaluator = self.policy_evaluator(session.tenant)
         if evaluator is None:
             return default_decision(action)
         return evaluator.decide(session.name(step), action, resource, is_public=is_public)
 
     def report_access(self, event: AccessEvent) -> None:
-        """To the listeners, unless they have heard the same of this attempt."""
+        """Notify the listeners, unless this access was already reported for the attempt."""
         if event.session.record_if_new(event.step, f"{event.action} {event.verdict.answer}", event.resource):
             for listener in self._listeners:
                 listener(event)
@@ -328,7 +335,7 @@ class AccessBroker:
     def check(
         self, session: AccessSession, step: str, action: StepAction, resource: str, *, is_public: bool = False
     ) -> None:
-        """Ask the rules, and tell the listeners. Raises StepRefused."""
+        """Evaluate the policies and notify the listeners. Raises `StepRefused`."""
         verdict = self.verdict(session, step, action, resource, is_public=is_public)
         self.report_access(AccessEvent(session, step, action, resource, verdict))
         if verdict.answer != "yes":
@@ -343,13 +350,15 @@ class AccessBroker:
         *,
         is_urgent: bool = False,
     ) -> Any:
-        """What a step has asked for; `is_urgent`: others stand still meanwhile. Raises StepRefused, and what those
-        raise who serve it."""
+        """Authorize a step's request and return the resource.
+
+        `is_urgent` means that the request blocks other tasks. Raises `StepRefused`, or any error of the provider.
+        """
         kind = session.kind
         if what in _HTTP_STEP_REQUESTS and step and step == kind.http_step:
-            return await self.fetch(session, step, what, resource)  # who serves it asks the rules
+            return await self.fetch(session, step, what, resource)  # The provider checks the policies.
         if what == "rows" and step in kind.analytics_steps:
-            return await self.fetch(session, step, what, resource)  # the same
+            return await self.fetch(session, step, what, resource)  # The provider checks the policies.
         is_of_client = what == "secret" and step == kind.http_step and resource in kind.secrets
         if what not in _ACTION_FOR or (step not in kind.python_steps and not is_of_client):
             raise StepRefused(f"step {step[:100]!r} is none of this task")
@@ -369,7 +378,7 @@ class AccessBroker:
         *,
         is_urgent: bool = False,
     ) -> Any:
-        """The same without a look at the rules: for what the node needs on a step's behalf, and keeps to itself."""
+        """Fetch a resource without a policy check, for the node's own use on behalf of a step."""
         provider = self._providers.get(what)
         if provider is None:
             raise NotFound(f"this node gives no {what}")
@@ -383,7 +392,7 @@ class AccessBroker:
         return found
 
     async def stored_secret(self, session: AccessSession, step: str, name: str) -> str:
-        """One that the cluster keeps. Raises NotFound, KeyMissing."""
+        """Return a secret that the cluster stores. Raises `NotFound` or `KeyMissing`."""
         found = self._vault.secrets(session.tenant, [name])
         if name not in found:
             raise NotFound(f"there is no secret {name}; set it with `thaiyyal-node secret set {name}`")
@@ -391,21 +400,21 @@ class AccessBroker:
 
 
 def is_retryable_broker_error(error: ThaiyyalError) -> bool:
-    """Is another attempt worth it, after this error of the door?"""
+    """Return whether another attempt could succeed after this error from the broker."""
     return isinstance(error, Overloaded | Unavailable) or not error.definite
 
 
 def refusal_text(
     who: StepPrincipal, action: StepAction, resource: str, verdict: AuthorizationDecision
 ) -> str:
-    """The same words wherever a refusal is shown."""
+    """Return the message for a refusal, so that it reads the same wherever it is shown."""
     return f"step {who} may not {_ACTION_PHRASES[action]} {resource}: {refusal_reason(verdict)}"
 
 
 def refusal_reason(verdict: AuthorizationDecision) -> str:
-    """Of a no at the door, for people."""
+    """Return the human-readable reason for a negative verdict."""
     return verdict.problem if verdict.problem.startswith(NODE_REFUSAL_PREFIX) else denial_reason(verdict)
 
 
 _compile_policies: Final = lru_cache(maxsize=16)(StepPolicyEvaluator)
-"""Tenants that have only the rules of all share one."""
+"""Cached, so that tenants with only the cluster-wide policies share one evaluator."""

@@ -1,5 +1,8 @@
-"""What a runner has seen its steps do (watching.py) is judged by the rules, and told at the door. Nothing is opened or
-closed by it: a runner that lies can only mislead about its own steps."""
+"""Evaluates the accesses that a runner has observed, and reports them to the broker's listeners.
+
+The hints come from node/worker/runtime/access_monitor.py. They neither grant nor deny anything, so a runner that lies
+can only misreport its own steps.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from node.worker.messages import FromAccessHint, access_hints_max
 def handle_access_hint(
     access_broker: AccessBroker | None, session: AccessSession | None, hint: FromAccessHint
 ) -> None:
-    """`visit`: of the task that the runner names; None: it has no such task."""
+    """Evaluate and report one hint. `session` is None if the runner does not have the named task."""
     if (
         access_broker is None
         or session is None
@@ -23,7 +26,7 @@ def handle_access_hint(
     ):
         return
     session.hints += 1
-    if session.hints > access_hints_max:  # each costs the node's loop a look at the rules
+    if session.hints > access_hints_max:  # Each hint costs a policy evaluation on the node's event loop.
         return
     try:
         resource = (
@@ -38,7 +41,7 @@ def handle_access_hint(
                 AccessEvent(session, hint.step, "connect", resource, AuthorizationDecision("yes"))
             )
         return
-    # What the rules may permit gets to the door itself, which knows its addresses.
+    # An access that the policies may allow reaches the broker anyway, which then knows its IP addresses.
     verdicts = [
         access_broker.verdict(session, hint.step, hint.action, resource, is_public=each)
         for each in (False, True)

@@ -1,4 +1,4 @@
-"""What a runner asks for its steps is taken to the door, and the answer back. Each question gets exactly one."""
+"""Forwards the requests of runners to the access broker. Each request gets exactly one response."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from node.worker.supervision.runner_process import RunnerProcess
 log = logging.getLogger("thaiyyal.worker")
 
 asks_max: Final = 64
-"""Of one attempt that are not answered yet."""
+"""The maximum number of pending requests per attempt."""
 thing_chars_max: Final = 1024
-"""Of what is asked for: the name of a secret, an audience."""
+"""The maximum length of a requested name, such as a secret name or an audience."""
 query_chars_max: Final = 256 * 1024
-"""The same of a query with its parameters."""
+"""The maximum length of an analytics query, including its parameters."""
 
 _ATTEMPT_OVER: Final = "the attempt is over: `ctx` is valid until its step returns"
 
@@ -30,7 +30,10 @@ def handle_runner_request(
     session: AccessSession | None,
     request: FromBrokerRequest,
 ) -> None:
-    """`visit`: of the task that the runner names; None: it has no such task."""
+    """Check a request against the limits, and serve it in the background.
+
+    `session` belongs to the task that the request names. It is None if the runner has no such task.
+    """
     if access_broker is None or session is None:
         refused = ToResponse(request.number, _ATTEMPT_OVER, "attempt_over")
     elif request.what == "rows" and len(request.thing) > query_chars_max:

@@ -1,10 +1,11 @@
-"""The stores that linked secrets live in: the file behind `start --secret-stores`.
+"""Reads the file given to `start --secret-stores`, which defines the stores of linked secrets.
 
     {"vault": {"address": "https://vault.example.com:8200", "role": "{tenant}-{workflow}"},
      "file": {"folder": "/run/step-secrets/{tenant}"},
      "pass": {"kind": "command", "run": ["/usr/bin/pass", "show", "{tenant}/{path}"]}}
 
-A store's name is what stands before the colon of a link, and its kind unless it says another. No runner gets any of it.
+A linked secret names its store before the colon. A store's `kind` defaults to its name. Runners never receive this
+configuration.
 """
 
 from __future__ import annotations
@@ -37,43 +38,44 @@ _INHERITED: Final = ("HOME", "LANG", "LC_ALL", "PATH", "SSL_CERT_DIR", "SSL_CERT
 
 
 class SecretStoresInvalid(Exception):
-    """The file cannot be used; the text says where and why, and shows no value."""
+    """The file is invalid. The message says where and why, without revealing any value."""
 
 
 class FromEnvironment(Struct, frozen=True, forbid_unknown_fields=True):
-    """Taken from the node's environment when it starts."""
+    """A value that is read from the node's environment at startup."""
 
     env: str
 
 
 class _Store(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="kind"):
-    tenants: tuple[str, ...] = ()  # whose links it follows; once it is read there is one at least, or ALL
-    timeout_s: Annotated[float, Meta(gt=0, le=300)] = 10.0  # of one request; then it counts as away
-    remember_s: Annotated[float, Meta(ge=0, le=3600)] = 60.0  # fixed secrets, in memory
+    tenants: tuple[str, ...] = ()  # The tenants that may use the store, or `ALL`. Never empty after loading.
+    # Per request. After that, the store counts as unavailable.
+    timeout_s: Annotated[float, Meta(gt=0, le=300)] = 10.0
+    remember_s: Annotated[float, Meta(ge=0, le=3600)] = 60.0  # How long static secrets are cached in memory.
 
     def serves(self, tenant: str) -> bool:
         return ALL in self.tenants or tenant in self.tenants
 
 
 class VaultStore(_Store, frozen=True, tag="vault"):
-    """Vault or OpenBao."""
+    """The configuration of a Vault or OpenBao server."""
 
     address: str
     role: str = ""  # may have {tenant}, {workflow}, {step}; "": the default of the auth method
     auth_path: str = "jwt"
     namespace: str = ""
     ca_file: str = ""
-    lease_s: Annotated[int, Meta(ge=2, le=86400)] = 60  # what a lease outlives a node that dies
+    lease_s: Annotated[int, Meta(ge=2, le=86400)] = 60  # How long a lease outlives a node that dies.
 
 
 class FileStore(_Store, frozen=True, tag="file"):
-    """A folder."""
+    """The configuration of a store that reads secrets from a directory."""
 
-    folder: str | FromEnvironment  # a text once it is read
+    folder: str | FromEnvironment  # always a string after loading
 
     @property
     def base(self) -> str:
-        """Below it are the files of all tenants."""
+        """The directory that contains the files of all tenants."""
         return os.path.normpath(str(self.folder).partition(_TENANT)[0])
 
     def folder_of(self, tenant: str) -> str:
@@ -81,14 +83,15 @@ class FileStore(_Store, frozen=True, tag="file"):
 
 
 class CommandStore(_Store, frozen=True, tag="command"):
-    """A program."""
+    """The configuration of a store that runs a program to get secrets."""
 
     run: Annotated[tuple[str, ...], Meta(min_length=1)]
-    env: dict[str, str | FromEnvironment] = {}  # texts once it is read
-    token: bool = False  # it gets the step's on standard input
-    away_on: tuple[int, ...] = (69, 75)  # exit statuses; EX_UNAVAILABLE and EX_TEMPFAIL of sysexits.h
-    hidden: tuple[str, ...] = ()  # files and folders that it reads, and no step behind a wall may
-    folder: str = ""  # in which it runs; "": that of the file
+    env: dict[str, str | FromEnvironment] = {}  # always strings after loading
+    token: bool = False  # Pass the step's token on standard input.
+    # Exit statuses that mean "unavailable": EX_UNAVAILABLE and EX_TEMPFAIL of sysexits.h.
+    away_on: tuple[int, ...] = (69, 75)
+    hidden: tuple[str, ...] = ()  # paths that it reads and that sandboxed steps must not see
+    folder: str = ""  # working directory; defaults to that of the configuration file
 
     def environment(self) -> dict[str, str]:
         inherited = {name: os.environ[name] for name in _INHERITED if name in os.environ}
@@ -96,7 +99,7 @@ class CommandStore(_Store, frozen=True, tag="command"):
 
     @property
     def env_values(self) -> list[str]:
-        """Its own credentials may be among these."""
+        """The values of the configured environment variables, which may include the program's credentials."""
         return [str(value) for value in self.env.values()]
 
 
@@ -105,7 +108,7 @@ _KINDS: Final = ("vault", "file", "command")
 
 
 def hidden_store_paths(stores: Iterable[SecretStoreConfig]) -> Iterator[str]:
-    """What steps behind walls must not see."""
+    """Yield the paths of the stores that sandboxed steps must not see."""
     for store in stores:
         if isinstance(store, FileStore):
             yield store.base
@@ -114,12 +117,12 @@ def hidden_store_paths(stores: Iterable[SecretStoreConfig]) -> Iterator[str]:
 
 
 def fill_placeholders(text: str, **values: str) -> str:
-    """With these in the places of `{name}`."""
+    """Replace each `{name}` in the text with its value. Unknown names stay unchanged."""
     return _PLACEHOLDER.sub(lambda found: values.get(found[1], found[0]), text)
 
 
 def read_stores(path: Path, environment: Mapping[str, str]) -> dict[str, SecretStoreConfig]:
-    """Paths in it count from its folder. Raises StoresInvalid."""
+    """Read the file, resolving relative paths against its directory. Raises `SecretStoresInvalid`."""
     try:
         with path.open("rb") as file:
             data = file.read(_FILE_BYTES_MAX + 1)
@@ -215,7 +218,7 @@ def _vault(store: VaultStore, base_dir: Path) -> VaultStore:
         except OSError as error:
             raise SecretStoresInvalid(f"ca_file: {ca_file} cannot be read: {error.strerror}") from None
     address = store.address.rstrip("/").removesuffix("/v1")
-    tenants = store.tenants or (ALL,)  # its own policy tells them apart
+    tenants = store.tenants or (ALL,)  # Vault's own policies separate the tenants.
     return replace(
         store, address=address, auth_path=auth_path, namespace=namespace, ca_file=ca_file, tenants=tenants
     )
@@ -246,7 +249,7 @@ def _command(store: CommandStore, base_dir: Path, environment: Mapping[str, str]
 
 
 def _default_tenants(texts: Iterable[str]) -> tuple[str, ...]:
-    """What is not told apart by tenant is the default tenant's alone."""
+    """Return all tenants if a text contains `{tenant}`, and otherwise only the default tenant."""
     return (ALL,) if any(_TENANT in text for text in texts) else (DEFAULT_TENANT,)
 
 
@@ -267,7 +270,7 @@ def _check_placeholders(field: str, text: str, *known: str) -> None:
 
 
 def _check_no_overlap(stores: Mapping[str, FileStore]) -> None:
-    """Whoever has a folder has those in it."""
+    """Refuse nested directories that would let one store's tenants read another store's secrets."""
     for name, outer in stores.items():
         for other, inner in stores.items():
             is_same = outer.folder == inner.folder

@@ -1,9 +1,10 @@
-"""Connections of steps: who may make one, and how it gets through the wall.
+"""The egress proxy, which authorizes the connections of steps and relays them out of the sandbox.
 
-    behind the wall        │ the node                                                     outside
-    getaddrinfo ── UDP 53 ─┼─► dns.py ──► inner.py: a name gets an address of 127.0.0.0/8
-    connect ───── TCP ─────┼─► passage.py: whose is it, and where to? ─► gate.py ─► relay.py ─► outside.py ─► server
-    an `http` step ── asks ┼───────────────────────────────────────────► gate.py
+    in the sandbox         │ in the node
+    getaddrinfo ── UDP 53 ─┼─► dns.py ─► virtual_addresses.py: each name gets an address in 127.0.0.0/8
+    connect ───── TCP ─────┼─► egress_proxy.py ─► authorizer.py ─► relay.py ─► dialer.py ─► server
+    an `http` step ────────┼────────────────────► authorizer.py
 
-Read passage.py first. marks.py alone runs inside a runner. The walls themselves are built elsewhere.
+Read `egress_proxy.py` first. `resolver.py` looks up and checks the real addresses. `source_tags.py` is the part that
+runs inside a sandboxed runner. The sandbox itself is built in `node/worker/sandbox/`.
 """

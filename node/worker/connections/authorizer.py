@@ -1,10 +1,11 @@
-"""May this step connect there, and at which addresses? One answer for the relay and for `http` steps.
+"""Decides whether a step may connect to a host, and at which IP addresses.
 
-In this order, so that nothing leaves the machine for a host that is refused anyway:
-1. the tenant's rules about the name, whatever its addresses may be; the operator's rules about the name;
-2. the name is looked up;
-3. the tenant's rules again, now that it is known whether the host is public; its forbids of the addresses; the
-   operator's rules about the addresses.
+The egress proxy and `http` steps share this decision. The checks run in this order, so that not even a DNS query leaves
+the machine for a host that is refused anyway:
+- The tenant's policies and then the operator's rules are applied to the name, whatever its addresses may be.
+- The name is resolved.
+- The tenant's policies are applied again, now that it is known whether the host is public. Then the addresses are
+  checked against the tenant's `forbid` policies and the operator's rules.
 """
 
 from __future__ import annotations
@@ -31,28 +32,28 @@ from node.worker.connections import resolver
 from node.worker.settings import WorkerSettings
 
 names_max: Final = 64
-"""Different hosts of one attempt."""
+"""The maximum number of distinct hosts per attempt."""
 lookups_max: Final = 16
-"""Under way at once in a node, in threads of their own: slow names of steps hold up none of the node's."""
+"""The maximum concurrent lookups for steps. They have their own threads, so they never delay the node's."""
 lookup_s: Final = 20.0
 lookup_cache_s: Final = 5.0
-"""So long the addresses of a name are used again: a lookup costs more than the rest of a connection."""
+"""The time for which resolved addresses are cached. A lookup costs more than the rest of a connection."""
 cached_lookups_max: Final = 1024
 
 
 format_endpoint_cached: Final = lru_cache(maxsize=4096)(format_endpoint)
-"""Of a host that is spelled right, and so short: each connection asks for it several times."""
+"""Cached, because each connection needs it several times. Use only for valid, and thus short, host names."""
 
 
 class HostUnreachable(ThaiyyalError):
-    """The rules permit it, but the host was not reached; the text says why."""
+    """The policies allow the connection, but the host could not be reached."""
 
     code = "unreachable"
     definite = True
 
 
 class AddressRefused(StepRefused):
-    """The tenant's rules permit it, but not the operator's; `reason` has their words."""
+    """The tenant's policies allow the connection, but the operator's rules refuse it for `reason`."""
 
     code = "address_refused"
 
@@ -62,7 +63,7 @@ class AddressRefused(StepRefused):
 
 
 class EgressRoute(NamedTuple):
-    """How a host is reached: at one of the addresses, which are checked, or else by the proxy."""
+    """The route to a host: one of its checked addresses, or else the HTTP proxy."""
 
     addresses: list[str]
     proxy: str  # "": none
@@ -75,12 +76,12 @@ def _threads() -> ThreadPoolExecutor:
 
 
 async def lookup_for_steps(host: str, port: int) -> list[str]:
-    """A Lookup."""
+    """Resolve a host name in the thread pool that is reserved for steps."""
     return await resolver.lookup_addresses(host, port, _threads())
 
 
 class EgressAuthorizer:
-    """Hosts are spelled as `node.rights.hosts.normal_host` gives them."""
+    """Authorizes the connections of steps. Hosts must be normalized with `normalize_host`."""
 
     def __init__(
         self,
@@ -91,12 +92,12 @@ class EgressAuthorizer:
         self._access_broker = access_broker
         self._settings = settings
         self._lookup = lookup
-        self._lookup_cache: dict[str, tuple[float, list[str]]] = {}  # by name: until when, addresses
+        self._lookup_cache: dict[str, tuple[float, list[str]]] = {}  # name -> (expiry time, addresses)
 
     def preliminary_verdict(
         self, session: AccessSession, step: str, host: str, port: int
     ) -> AuthorizationDecision:
-        """What the rules say before the addresses are known: a no is final. Nobody is told."""
+        """Return the best possible verdict before DNS resolution, without reporting it. A refusal is final."""
         endpoint = format_endpoint_cached(host, port)
         found = self._access_broker.verdict(session, step, "connect", endpoint)
         if found.answer == "yes":
@@ -105,7 +106,7 @@ class EgressAuthorizer:
         return if_public if if_public.answer == "yes" else found
 
     def count_name(self, session: AccessSession, step: str, host: str, resource: str) -> None:
-        """Raises StepRefused for one too many."""
+        """Count a host against the attempt's limit. Raises `StepRefused` if that exceeds `names_max`."""
         if host not in session.hosts and len(session.hosts) >= names_max:
             reason = f"the attempt has asked for {names_max} hosts already (limit: names_max={names_max})"
             self.refuse(
@@ -116,7 +117,7 @@ class EgressAuthorizer:
     def refuse(
         self, session: AccessSession, step: str, resource: str, verdict: AuthorizationDecision
     ) -> NoReturn:
-        """Tell the listeners. Raises StepRefused."""
+        """Report a refusal to the broker's listeners, and raise `StepRefused`."""
         raise StepRefused(self._report_refusal(session, step, resource, verdict))
 
     async def admit(
@@ -128,8 +129,11 @@ class EgressAuthorizer:
         scheme: str,
         checked: list[str] | None = None,
     ) -> EgressRoute:
-        """`scheme`: whose proxy it would take. `checked`: its addresses, where a connection has had the operator's
-        rules asked. Tells the door's listeners. Raises StepRefused, Unreachable."""
+        """Authorize a connection, report the verdict, and return the route.
+
+        `scheme` selects the HTTP proxy. `checked` holds the host's addresses if they have already passed the operator's
+        rules. Raises `StepRefused` or `HostUnreachable`.
+        """
         endpoint, language = format_endpoint_cached(host, port), self._settings.language
         grant, advice = session.client, ""
         if grant is not None and (step, endpoint) == (session.kind.http_step, grant.endpoint):
@@ -167,7 +171,7 @@ class EgressAuthorizer:
         return EgressRoute(addresses, proxy, verdict)
 
     async def for_request(self, session: AccessSession, step: str, origin: str) -> list[str]:
-        """What the door serves an `http` step: the addresses of `scheme://host:port`; see Way."""
+        """Return the allowed addresses of `scheme://host:port`. The broker calls this for `http` steps."""
         scheme, _, endpoint = origin.partition("://")
         try:
             host, port = split_endpoint(format_endpoint(*split_endpoint(endpoint)))
@@ -175,13 +179,16 @@ class EgressAuthorizer:
             raise StepRefused(f"step {session.name(step)} may not connect to {endpoint}: {error}") from None
         try:
             return (await self.admit(session, step, host, port, scheme)).addresses
-        except AddressRefused as error:  # the request has its own words around these
+        except AddressRefused as error:  # The HTTP client adds its own prefix.
             raise AddressRefused(error.reason, error.reason) from None
 
     def verdict(
         self, session: AccessSession, step: str, host: str, port: int, addresses: list[str]
     ) -> AuthorizationDecision:
-        """What the rules say of each of these addresses; without any it may be public or not. Nobody is told."""
+        """Return the verdict for all of these addresses, without reporting it.
+
+        Without addresses, the host must be allowed whether it is public or not.
+        """
         endpoint, evaluator = (
             format_endpoint_cached(host, port),
             self._access_broker.policy_evaluator(session.tenant),

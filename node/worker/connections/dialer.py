@@ -1,4 +1,4 @@
-"""The outer half of a relayed connection is made: to an address that was checked, or through the operator's proxy."""
+"""Opens the outbound half of a relayed connection, to a checked address or through the HTTP proxy."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from node.worker.connections.authorizer import EgressRoute, HostUnreachable
 from node.worker.http_steps.proxies import basic_auth_header
 
 connect_s: Final = 30.0
-"""For all addresses of a host together, and for a proxy's answer."""
+"""The total time limit for trying all addresses of a host, or for a proxy's response."""
 next_address_s: Final = 2.0
-"""After so long without an answer the next address is tried, if there is one."""
+"""The time after which an unresponsive address is given up, if there is another one to try."""
 proxy_response_bytes_max: Final = 16 * 1024
 keepalive_s: Final = 60
-"""Of silence, after which the kernel asks whether the server is still there: a step's own probes end at the door."""
+"""The idle time before TCP keepalive probes start. A step's own probes only reach the egress proxy."""
 
 _STATUS: Final = re.compile(rb"HTTP/1\.[01] (\d{3})([ -~]{0,200})")
 
 
 async def dial(route: EgressRoute, host: str, port: int, protocol: Callable[[], asyncio.Protocol]) -> None:
-    """The protocol gets the connection, and all that the server says. Raises Unreachable."""
+    """Connect, and attach a new `protocol` that receives all of the server's data. Raises `HostUnreachable`."""
     try:
         async with asyncio.timeout(connect_s):
             if route.proxy:
@@ -51,14 +51,14 @@ async def _direct(addresses: list[str], port: int, protocol: Callable[[], asynci
 
 
 def keep_alive(transport: asyncio.BaseTransport) -> None:
-    """So that what lies between does not forget a silent connection."""
+    """Enable TCP keepalive, so that firewalls and NAT devices do not drop an idle connection."""
     outer = transport.get_extra_info("socket")
     outer.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     outer.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, keepalive_s)
 
 
 async def _tunnel(proxy: str, endpoint: str, protocol: Callable[[], asyncio.Protocol]) -> None:
-    """RFC 9110, section 9.3.6."""
+    """Open a tunnel through the proxy with CONNECT (RFC 9110, section 9.3.6)."""
     loop, parts = asyncio.get_running_loop(), urlsplit(proxy)
     has_tls = parts.scheme == "https"
     lines = [f"CONNECT {endpoint} HTTP/1.1", f"Host: {endpoint}"]
@@ -79,7 +79,7 @@ async def _tunnel(proxy: str, endpoint: str, protocol: Callable[[], asyncio.Prot
 
 
 class _ConnectHandshake(asyncio.Protocol):
-    """Has the connection until the proxy has agreed."""
+    """Sends the CONNECT request, and hands the connection to the next protocol once the proxy accepts."""
 
     def __init__(self, request: bytes, then: Callable[[], asyncio.Protocol]) -> None:
         self._request = request

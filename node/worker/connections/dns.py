@@ -1,6 +1,6 @@
-"""As much of DNS (RFC 1035) as the resolver behind a wall speaks: one question, one address or none. Pure.
+"""A minimal DNS responder (RFC 1035) for sandboxes: one question, and at most one address.
 
-Nothing is ever passed on to another server, so a question carries nothing out.
+The module does no I/O. Queries are never forwarded to another server, so they cannot leak data.
 """
 
 from __future__ import annotations
@@ -12,21 +12,24 @@ from collections.abc import Callable
 from typing import Final
 
 packet_bytes_max: Final = 512
-"""That are read of a question: the longest name takes half of it."""
+"""The number of bytes that are read of a query. The longest name takes half of them."""
 
 _HEADER: Final = struct.Struct("!HHHHHH")
 _NAME_BYTES_MAX: Final = 255
 _LABEL: Final = re.compile(rb"[A-Za-z0-9_-]{1,63}")
 _IS_RESPONSE, _OPCODE, _WANTS_RECURSION = 0x8000, 0x7800, 0x0100
-_RESPONSE_FLAGS: Final = 0x8480  # an answer, with authority, and no other server need be asked
+_RESPONSE_FLAGS: Final = 0x8480  # response, authoritative, recursion available
 _MALFORMED, _UNKNOWN, _NOT_IMPLEMENTED = 1, 3, 4
-_A, _AAAA = b"\0\x01\0\x01", b"\0\x1c\0\x01"  # type, and the class of the internet
-_RECORD: Final = b"\xc0\x0c" + _A + b"\0\0\0\0" + b"\0\x04"  # of the name that was asked, not to be kept
+_A, _AAAA = b"\0\x01\0\x01", b"\0\x1c\0\x01"  # record type, and class IN
+_RECORD: Final = b"\xc0\x0c" + _A + b"\0\0\0\0" + b"\0\x04"  # points to the queried name, with a TTL of 0
 
 
 def reply_to(packet: bytes, address_of: Callable[[str], str | None]) -> bytes | None:
-    """The answer to any bytes; None: they get none. `address_of`: of a name in small letters without a last dot, None
-    for one that is unknown here. A known name has no IPv6 address, and all that is no address is unknown."""
+    """Return the response to an arbitrary packet, or None if the packet is ignored.
+
+    `address_of` takes a lowercase name without a trailing dot, and returns its IPv4 address, or None if it is unknown.
+    A known name has no IPv6 address. Queries for other record types get NXDOMAIN.
+    """
     if len(packet) < _HEADER.size:
         return None
     number, flags, questions, *_ = _HEADER.unpack_from(packet)
@@ -53,7 +56,10 @@ def reply_to(packet: bytes, address_of: Callable[[str], str | None]) -> bytes | 
 
 
 def _parse_question(body: bytes) -> tuple[list[bytes], bytes] | None:
-    """The parts of its name, and all of it as it came. None: it is none; a first name has nothing to point back to."""
+    """Return the labels and raw bytes of the question section, or None if it is malformed.
+
+    Compression pointers are invalid here, because the first name has nothing to point back to.
+    """
     labels: list[bytes] = []
     at = 0
     while at < min(len(body), _NAME_BYTES_MAX):

@@ -1,11 +1,14 @@
-"""The way out of one walled runner: its resolver and its listeners, bound inside and served on the node's loop.
+"""The egress proxy of one sandbox: its DNS resolver and its TCP listeners.
 
-Whose is a connection? Of the attempts that run in that runner at the moment, and of these:
-1. the one whose mark is its source address (marks.py), if it has a mark. A runner may lie: it then passes for another
-   of its own attempts, which it could anyway;
-2. those that the rules permit it. It lasts until the last of them is over, and counts for the one that has the fewest.
-What has no owner is reset, as is all that is refused or fails outside: inside it was accepted before anybody was asked.
-When the rules change, open connections are judged again. Those of a host outlast their attempts.
+The sockets are bound inside the sandbox and served on the node's event loop. The owners of a connection are chosen from
+the attempts that are running in the runner:
+- If the source address is a tag (`source_tags.py`), only the matching attempt qualifies. A runner can fake a tag, but
+  only to pose as another of its own attempts, which it could do anyway.
+- The owners are the qualifying attempts that the policies allow to connect. The connection lasts until the last owner
+  ends, and counts against the owner with the fewest connections.
+
+The kernel accepts a connection before any check, so one that has no owner, is refused, or fails outside is reset. Open
+connections are checked again when the policies change. The connections of a package host outlive their attempts.
 """
 
 from __future__ import annotations
@@ -53,20 +56,20 @@ from node.worker.settings import WorkerSettings
 log = logging.getLogger("thaiyyal.worker")
 
 connections_max: Final = 256
-"""Open at once for one attempt."""
+"""The maximum number of open connections per attempt."""
 node_connections_max: Final = 4096
-"""… and for all steps of a node, which hold two descriptors each: never more than half of those that it may have."""
+"""The maximum open connections per node. Each uses two descriptors, up to half of the node's file limit."""
 refused_max: Final = 128
-"""Different places that connections of one attempt are refused: each costs the node's loop a look at the rules."""
+"""The maximum distinct refused endpoints per attempt. Each costs a policy evaluation on the node's loop."""
 policy_check_interval_s: Final = 1.0
-"""Between two looks whether the rules have changed, while a connection is open."""
+"""The interval between checks for policy changes while any connection is open."""
 
-_AT_A_TIME_MAX: Final = 16  # connections in one turn of the loop: it has other work
+_AT_A_TIME_MAX: Final = 16  # connections accepted per loop iteration, to leave time for other work
 _NO_DESCRIPTORS_S: Final = 0.1
 
 
 class _Requester(NamedTuple):
-    """A step that may be the one who asks."""
+    """A step that may have sent a DNS query or opened a connection."""
 
     session: AccessSession
     step: str
@@ -74,16 +77,16 @@ class _Requester(NamedTuple):
 
 @dataclass(slots=True)
 class _OpenConnection:
-    """A connection: whose it is, and where it leads."""
+    """The owners and the destination of an open connection."""
 
-    owners: dict[AccessSession, str]  # with their steps; without those that are over
+    owners: dict[AccessSession, str]  # running attempts, with their steps
     host: str
     port: int
     addresses: list[str] | None = None  # None: it is not admitted yet
 
 
 class EgressProxy:
-    """Owns the sockets. Belongs to the event loop that it is made on."""
+    """Owns and serves the egress sockets of one sandbox. Bound to the event loop that creates it."""
 
     def __init__(
         self,
@@ -97,8 +100,12 @@ class EgressProxy:
         lookup: AddressLookup = lookup_for_steps,
         checked_addresses: Callable[[str, int], list[str] | None] | None = None,
     ) -> None:
-        """`visits`: the attempts that have started in the runner and have no outcome yet. `of_host`: of a host, the
-        checked addresses of what its connections have asked for."""
+        """Start serving the sockets.
+
+        `sessions` returns the attempts that have started in the runner and have no outcome yet. `checked_addresses` is
+        given only for a package host, and returns the approved addresses of an endpoint that its connections have
+        requested.
+        """
         self._checked_addresses = checked_addresses
         self._loop = asyncio.get_running_loop()
         self._access_broker = access_broker
@@ -110,9 +117,8 @@ class EgressProxy:
         self._sessions = sessions
         self._node_max = min(node_connections_max, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 4)
         self._tenant = rights.tenant
-        self._last_evaluator: StepPolicyEvaluator | None = (
-            None  # the open connections, when they were last looked at
-        )
+        # the open connections, when they were last looked at
+        self._last_evaluator: StepPolicyEvaluator | None = None
         self._policy_timer: asyncio.TimerHandle | None = None
         self._open: dict[ConnectionRelay, _OpenConnection] = {}
         self._owned: dict[AccessSession, set[ConnectionRelay]] = {}
@@ -127,17 +133,20 @@ class EgressProxy:
 
     @property
     def open_connections(self) -> int:
-        """With those that outlast their attempts for a moment."""
+        """The number of open connections, including those that briefly outlive their attempts."""
         return len(self._open)
 
     def accept_pending(self) -> None:
-        """Before attempts get their outcomes: a step may have connected, sent and returned since the last look."""
+        """Accept the waiting connections. Call before recording outcomes.
+
+        A step may have connected, sent its data and returned since the listeners were last polled.
+        """
         if self._listeners and not self._is_closed:
             for descriptor, _ in self._waiting.poll(0):
                 self._accept(self._listeners[descriptor], connections_max)
 
     def close(self) -> None:
-        """The runner is gone. What it has sent still gets out (relay.py). Idempotent."""
+        """Close the sockets after the runner has exited. Data that it sent is still relayed. Idempotent."""
         if self._is_closed:
             return
         self._is_closed = True
@@ -152,21 +161,21 @@ class EgressProxy:
     # ---- names
 
     def _resolve(self) -> None:
-        """One question in a turn of the loop."""
-        with contextlib.suppress(OSError):  # whoever asked asks again, or has gone
+        """Respond to one DNS query per loop iteration."""
+        with contextlib.suppress(OSError):  # The client will retry, or is gone.
             packet, sender = self._resolver.recvfrom(dns.packet_bytes_max)
             if reply := dns.reply_to(packet, self._address_of):
                 self._resolver.sendto(reply, sender)
 
     def _address_of(self, name: str) -> str | None:
-        """A name is known if the rules may permit it on some port; which one is meant shows later."""
+        """Return a virtual address if the policies may allow the name on any port. The port is checked later."""
         if name == LOCALHOST:
             return LOOPBACK
         requesters = self._requesters()
         if not requesters or not _is_name(name):
             return None
         payer = min(requesters, key=lambda each: (name not in each.session.hosts, len(each.session.hosts)))
-        try:  # unknown names count too: each costs the node's loop a look at the rules for every port
+        try:  # Refused names count too, because each costs a policy evaluation for every port.
             self._authorizer.count_name(*payer, name, name)
         except StepRefused:
             return None
@@ -179,15 +188,18 @@ class EgressProxy:
     def _report_refused_name(
         self, name: str, refused: list[tuple[_Requester, AuthorizationDecision]]
     ) -> None:
-        """A turn later, when the runner's own hint has been read (hints.py): that knows the port, and who has asked."""
+        """Report a refused name, unless the runner's access hint has already done so.
+
+        This runs one loop iteration later, because the hint is more precise: it has the port and the step.
+        """
         if not any(session.was_refused_host(name) for (session, _), _ in refused):
             for (session, step), verdict in refused:
                 self._access_broker.report_access(AccessEvent(session, step, "connect", name, verdict))
 
-    # ---- who asks
+    # ---- attribution
 
     def _requesters(self) -> list[_Requester]:
-        """Of each attempt the later steps first: it is the last one that has an effect."""
+        """Return the candidate steps, each attempt's last step first, because that one has the effect."""
         return [
             _Requester(session, step)
             for session in self._sessions()
@@ -199,10 +211,14 @@ class EgressProxy:
     def _partition_by_verdict(
         self, requesters: list[_Requester], host: str, ports: Sequence[int]
     ) -> tuple[list[_Requester], list[tuple[_Requester, AuthorizationDecision]]]:
-        """Those who may be permitted one of the ports, and those who may not with the reason: one step an attempt."""
+        """Return the requesters that may be allowed one of the ports, and the refused ones with their verdicts.
+
+        Each list has at most one step per attempt.
+        """
         permitted: dict[AccessSession, _Requester] = {}
         refused: dict[AccessSession, tuple[_Requester, AuthorizationDecision]] = {}
-        verdicts: dict[StepPrincipal, AuthorizationDecision] = {}  # hundreds of attempts may be of one step
+        # Hundreds of attempts may run the same step.
+        verdicts: dict[StepPrincipal, AuthorizationDecision] = {}
         for requester in requesters:
             who = requester.session.name(requester.step)
             if who not in verdicts:
@@ -214,7 +230,7 @@ class EgressProxy:
         return list(permitted.values()), list(refused.values())
 
     def _best_verdict(self, requester: _Requester, host: str, ports: Sequence[int]) -> AuthorizationDecision:
-        """A yes, else a no that has a reason."""
+        """Return a verdict that allows one of the ports, or else preferably a refusal that has a reason."""
         best = AuthorizationDecision("no")
         for port in ports:
             verdict = self._authorizer.preliminary_verdict(*requester, host, port)
@@ -238,7 +254,7 @@ class EgressProxy:
                 return
             except ConnectionError:
                 continue
-            except OSError as error:  # it stays readable, and would take all the loop's time
+            except OSError as error:  # The listener stays readable, and would keep the loop busy.
                 extra = {"event": "worker.accept_failed", "error": str(error)}
                 log.warning("connections of steps have to wait", extra=extra)
                 if self._loop.remove_reader(listener.fileno()):
@@ -252,10 +268,10 @@ class EgressProxy:
                 reset(accepted)
 
     def _route_connection(self, accepted: socket.socket, source: str) -> bool:
-        """Raises StepRefused."""
+        """Start relaying a connection, or return False if it has no owner. Raises `StepRefused` at a limit."""
         address, port = accepted.getsockname()
         requesters = self._requesters()
-        if is_source_tag(source) and source != address:  # without a mark the kernel may take the destination
+        if is_source_tag(source) and source != address:  # An untagged source may equal the destination.
             requesters = [
                 each for each in requesters if source_tag_for(each.session.key, each.step) == source
             ]
@@ -287,7 +303,7 @@ class EgressProxy:
         return False
 
     def _relay(self, accepted: socket.socket, owners: list[_Requester], host: str, port: int) -> None:
-        """Raises StepRefused when there are too many."""
+        """Create the relay. Raises `StepRefused` if too many connections are open."""
         payer = min(owners, key=lambda each: each.session.connections)
         if reason := self._too_many(payer.session):
             self._authorizer.refuse(
@@ -327,7 +343,10 @@ class EgressProxy:
         opened: _OpenConnection,
         protocol: Callable[[], asyncio.Protocol],
     ) -> bool:
-        """All owners have the same rights, so one is judged for all; each step is told to have used it."""
+        """Authorize and open the outbound connection, and return whether that succeeded.
+
+        All owners have the same permissions, so only one is checked. The access is reported for each of them.
+        """
         host, port = opened.host, opened.port
         endpoint = format_endpoint_cached(host, port)
         try:
@@ -355,7 +374,7 @@ class EgressProxy:
         return True
 
     def _recheck_policies(self) -> None:
-        """Who is permitted a connection no more does not own it; with its last owner it is reset."""
+        """Remove the owners that changed policies no longer allow, and reset connections with none left."""
         self._policy_timer = (
             self._loop.call_later(policy_check_interval_s, self._recheck_policies) if self._open else None
         )

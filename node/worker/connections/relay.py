@@ -1,10 +1,10 @@
-"""One connection through the wall: bytes go both ways unread, and no faster than the other side takes them.
+"""Relays one connection between a sandbox and a server, with backpressure and without inspecting it.
 
-- The end of one direction is passed on, and the other goes on. Silence is no reason to end.
-- A server's reset reaches the step as a reset: a download that was cut off must not look whole.
-- However the step's side ends, the server gets all that was sent and then an orderly end. A reset could destroy the
-  last bytes, and a process resets whenever it closes with something unread.
-- After `finish` nothing goes in any more, and what is under way out has `linger_s`.
+- A half-close is forwarded, and the other direction stays open. There is no idle timeout.
+- A reset from the server reaches the step as a reset, so that a truncated download does not look complete.
+- However the step's side ends, the server gets all data and then an orderly close. A process resets whenever it closes
+  a socket with unread data, and forwarding that reset could destroy the last bytes.
+- After `finish`, nothing more is sent to the step, and outbound data has `linger_s` to drain.
 """
 
 from __future__ import annotations
@@ -24,28 +24,29 @@ from node.worker.connections.dialer import keep_alive
 log = logging.getLogger("thaiyyal.worker")
 
 buffer_bytes_max: Final = 64 * 1024
-"""That wait in one direction before no more is read; one read of 256 KiB may come on top."""
+"""The buffer size per direction at which reading pauses. One read of 256 KiB may exceed it."""
 linger_s: Final = 5.0
-"""After its attempt, for what a step has sent and the server has not taken yet."""
+"""The time that the server gets to receive a step's remaining data after the attempt has ended."""
 
-_DRAIN_CHECK_S: Final = 0.05  # longer than the kernel holds small pieces back
-_BACKLOG_BYTES_MIN: Final = 32 * 1024  # between two looks; less is something that still writes
-_DROPPED_BYTES_MAX: Final = 1024 * 1024  # that are read for nobody; more is a download that was given up
-_YIELD_AFTER_BYTES: Final = 128 * 1024  # after such a read others have their turn: the loop would make 32
+_DRAIN_CHECK_S: Final = 0.05  # longer than the kernel delays small segments
+_BACKLOG_BYTES_MIN: Final = 32 * 1024  # Per check. Less than this is a leftover writer, not a backlog.
+_DROPPED_BYTES_MAX: Final = 1024 * 1024  # Discarding more than this indicates an abandoned download.
+# Yield after a read this large, because the loop would make 32 in a row.
+_YIELD_AFTER_BYTES: Final = 128 * 1024
 _RESET: Final = struct.pack("ii", 1, 0)
 
 OutboundConnector = Callable[[Callable[[], asyncio.Protocol]], Awaitable[bool]]
-"""Gives such a protocol its connection outside; False: there is none."""
+"""A function that opens the outbound connection for a protocol factory, and returns False on failure."""
 
 
 def reset(inner: socket.socket) -> None:
-    """End it so that the step gets an error, and not an empty answer."""
+    """Reset the connection, so that the step gets an error and not an empty response."""
     with inner, contextlib.suppress(OSError):
         inner.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
 
 
 class ConnectionRelay:
-    """Owns the accepted socket. `on_closed` is called once, when both descriptors are given up."""
+    """Owns and relays an accepted socket. `on_closed` is called once, when both sockets are closed."""
 
     def __init__(
         self,
@@ -59,8 +60,8 @@ class ConnectionRelay:
         self._inner = _Side(self._inner_made, self._from_inner, self._inner_ended, self._inner_lost)
         self._outer = _Side(self._outer_made, self._from_outer, self._outer_ended, self._outer_lost)
         self._inner.other, self._outer.other = self._outer, self._inner
-        self._early = bytearray()  # what the server has said before the inner side was ready
-        self._sent_bytes = 0  # since the last look
+        self._early = bytearray()  # server data received before the inner side was ready
+        self._sent_bytes = 0  # since the last drain check
         self._dropped_bytes = 0
         self._is_finishing = self._is_closed = self._was_reset = False
         self._timers: list[asyncio.TimerHandle] = []
@@ -68,7 +69,7 @@ class ConnectionRelay:
         self._opening.add_done_callback(self._opened)
 
     def finish(self) -> None:
-        """Its attempt is over."""
+        """Drain the outbound data and close. Called when the attempt has ended."""
         if self._is_finishing or self._is_closed:
             return
         self._is_finishing = True
@@ -77,7 +78,7 @@ class ConnectionRelay:
             self._start_draining()
 
     def abort(self) -> None:
-        """At once, whatever is lost."""
+        """Reset both sides immediately, discarding any buffered data."""
         self._opening.cancel()
         for side in (self._inner, self._outer):
             if side.transport is not None:
@@ -87,7 +88,7 @@ class ConnectionRelay:
     # ---- opening
 
     async def _open(self, connect: OutboundConnector) -> None:
-        """The step's side is not read before there is somebody to take it: the kernel keeps what it sends."""
+        """Connect to the server, then start reading from the step. Until then, the kernel buffers its data."""
         if await connect(lambda: self._outer):
             accepted, self._accepted = self._accepted, None
             assert accepted is not None
@@ -101,7 +102,7 @@ class ConnectionRelay:
             self.abort()
         self._close_if_done()
         if not opening.cancelled() and (error := opening.exception()) is not None:
-            # raised here it would end the node, and steps can bring some about: no thread for a lookup
+            # Raising would stop the node, and steps can provoke such errors, for example by exhausting threads.
             log.error("the door has failed", exc_info=error, extra={"event": "worker.door_failed"})
 
     def _outer_made(self, transport: asyncio.Transport) -> None:
@@ -130,12 +131,12 @@ class ConnectionRelay:
         self._close_if_both_ended()
 
     def _inner_lost(self, error: Exception | None) -> None:
-        """The server is read to its end, since closing with something unread would be a reset."""
+        """Read the server's side to its end, because closing with unread data would send a reset."""
         self._outer.resume_reading()
         self._outer.end_writing()
         if self._outer.has_ended or not self._outer.can_end_writing:
             self._outer.close()
-        if error is not None:  # else both have said all, and the server has as long as the attempt lasts
+        if error is not None:  # After an orderly close, the server has until the attempt ends.
             self.finish()
         self._close_if_done()
 
@@ -180,7 +181,7 @@ class ConnectionRelay:
         self._timers[1:] = [self._loop.call_later(_DRAIN_CHECK_S, self._check_drained)]
 
     def _check_drained(self) -> None:
-        """Has all come that the step had sent? Some of it may have waited in its own socket."""
+        """Close the step's side once all of its data has arrived. Some may be queued in its own socket."""
         inner = self._inner.transport
         if inner is None or inner.is_closing():
             return
@@ -209,7 +210,7 @@ class ConnectionRelay:
 
 
 class _Side(asyncio.Protocol):
-    """One of the two connections. Whatever is asked of one that is not there, or not any more, is left undone."""
+    """One of the relay's two connections. Its methods do nothing unless it is open."""
 
     other: _Side
 
@@ -223,10 +224,10 @@ class _Side(asyncio.Protocol):
         self._made, self._received, self._ended, self._lost = made, received, ended, lost
         self.transport: asyncio.Transport | None = None
         self.was_made = self.is_paused = False
-        self.has_ended = False  # it sends no more
-        self.applies_backpressure = True  # when it is full the other side waits
-        self.can_end_writing = True  # not so with TLS to a proxy
-        self._has_sent_eof = False  # to its end
+        self.has_ended = False  # The peer sends no more data.
+        self.applies_backpressure = True  # A full write buffer pauses the other side.
+        self.can_end_writing = True  # False for TLS to a proxy
+        self._has_sent_eof = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -283,22 +284,22 @@ class _Side(asyncio.Protocol):
     def end_writing(self) -> None:
         if not self._has_sent_eof and self.can_end_writing and (transport := self._open):
             self._has_sent_eof = True
-            with contextlib.suppress(OSError):  # it was reset, which its reading tells
+            with contextlib.suppress(OSError):  # A reset is detected by the reader.
                 transport.write_eof()
 
     def reset_at_close(self) -> None:
-        """Also one that is closing, and has not written all yet."""
+        """Make the close send a reset, even if the transport is already closing with unsent data."""
         if self.transport is not None and (sock := self.transport.get_extra_info("socket")) is not None:
             with contextlib.suppress(OSError):
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
 
     def close(self) -> None:
-        """Once all is written."""
+        """Close the connection after all buffered data is written."""
         if transport := self._open:
             transport.close()
 
 
 def _queued_bytes(transport: asyncio.Transport, which: int) -> int:
-    """In the kernel: FIONREAD for those that are not read, TIOCOUTQ for those that the peer has not got."""
+    """Return the size of a kernel queue: FIONREAD for unread bytes, TIOCOUTQ for undelivered bytes."""
     count = fcntl.ioctl(transport.get_extra_info("socket").fileno(), which, b"\0\0\0\0")
     return int(struct.unpack("i", count)[0])

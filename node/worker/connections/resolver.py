@@ -1,7 +1,7 @@
-"""From a name to the addresses that may be connected to, by the operator's rules (`workflow.steps.url_rules`).
+"""Resolves host names and checks their addresses against the operator's rules (`node.language.steps.url_rules`).
 
-For `http` steps and for the relay alike: every address is checked, one bad address refuses the name, and whoever
-connects takes these addresses and never the name again.
+Both `http` steps and the egress proxy use this. If any address is forbidden, the name is refused. Callers must connect
+to the checked addresses, and never resolve the name again.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from node.language.steps.base import Settings
 from node.language.steps.url_rules import address_problem, check_address, parse_address
 
 proxied_lookup_s: Final = 2.0
-"""For a name that a proxy will look up: many networks behind one have no names of others."""
+"""The lookup time limit for a proxied host. Many networks with a proxy cannot resolve external names."""
 
 AddressLookup = Callable[[str, int], Awaitable[list[str]]]
-"""(name, port) -> its addresses. Raises OSError when there are none."""
+"""A function (name, port) that returns IP addresses. Raises `OSError` if there are none."""
 
 _STRICTEST: Final = Settings()
 
 
 async def lookup_addresses(host: str, port: int, threads: Executor | None = None) -> list[str]:
-    """From the system's resolver, in these threads or those of the loop. Raises OSError when there are none."""
+    """Query the system resolver, in `threads` or the loop's own. Raises `OSError` if there is no address."""
     if host.lower().rstrip(".").endswith(".localhost"):
         host = "localhost"  # RFC 6761, section 6.3; the C library would ask a server
     loop = asyncio.get_running_loop()
@@ -39,13 +39,13 @@ async def lookup_addresses(host: str, port: int, threads: Executor | None = None
 
 
 async def addresses_of(host: str, port: int, lookup: AddressLookup) -> list[str]:
-    """Of a name or an address, not checked yet. Raises OSError."""
+    """Return the unchecked addresses of a host name or IP literal. Raises `OSError`."""
     literal = parse_address(host)
     return [str(literal)] if literal is not None else await lookup(host, port)
 
 
 async def addresses_behind_proxy(host: str, port: int, lookup: AddressLookup) -> list[str]:
-    """As far as they are known here; none: only the proxy knows them, and has rules of its own."""
+    """Return a proxied host's addresses, or [] if only the proxy, which has its own rules, can resolve it."""
     try:
         async with asyncio.timeout(proxied_lookup_s):
             return await addresses_of(host, port, lookup)
@@ -54,13 +54,13 @@ async def addresses_behind_proxy(host: str, port: int, lookup: AddressLookup) ->
 
 
 def check_addresses(host: str, addresses: Iterable[str], settings: Settings) -> None:
-    """Raises UrlRefused."""
+    """Raise `UrlRefused` if the settings forbid any of the addresses."""
     for address in addresses:
         check_address(host, address, settings)
 
 
 @lru_cache(maxsize=4096)
 def is_public(address: str) -> bool:
-    """Would a node reach it that allows nothing else?"""
+    """Return whether the address is allowed under the strictest settings."""
     parsed = parse_address(address)
     return parsed is not None and address_problem(parsed, _STRICTEST) is None

@@ -1,7 +1,8 @@
-"""Inside a walled runner: a connection to the door comes from an address that says whose it is, and ends with its step.
+"""Tags a sandboxed runner's connections with a source address that identifies their attempt.
 
-A courtesy, on which no right depends (passage.py). It reaches what connects by Python's sockets or by the runner's
-loop; a C library or a child process connects without a mark. Any thread may come here.
+Tagged connections are also shut down when the attempt ends. Tagging is best effort, and no permission depends on it
+(see `egress_proxy.py`). It covers Python sockets and the runner's event loop. C libraries and child processes connect
+without a tag. The wrappers may run on any thread.
 """
 
 from __future__ import annotations
@@ -19,15 +20,15 @@ from node.worker.connections.virtual_addresses import source_tag_for
 from node.worker.runtime.access_monitor import MonitoredEventLoop, find_current_attempt
 from node.worker.runtime.attempts import RunningAttempt
 
-_IP_BIND_ADDRESS_NO_PORT: Final = 24  # ip(7): the port is chosen when it connects, as without a mark
+_IP_BIND_ADDRESS_NO_PORT: Final = 24  # ip(7): choose the port at connect time, as usual
 _SIOCOUTQNSD: Final = 0x894B  # how many bytes are not sent yet
 
 _ports: Final[set[int]] = set()
-"""Where the door listens. What connects elsewhere stays in the runner, whose servers may expect 127.0.0.1."""
+"""The egress proxy's ports. Other connections stay in the runner, whose servers may expect 127.0.0.1."""
 
 
 def install_source_tags(ports: Iterable[int]) -> None:
-    """To be called once, before the first task."""
+    """Start tagging connections to these ports. Call once, before the first task."""
     _ports.update(ports)
     for name in ("connect", "connect_ex"):
         original = getattr(socket.socket, name)
@@ -35,10 +36,13 @@ def install_source_tags(ports: Iterable[int]) -> None:
 
 
 def end_connections(attempt: RunningAttempt) -> None:
-    """Before the next attempt begins. The node ends them too, but a moment later: by then a pool of some library might
-    have handed one on, and a request would be sent that gets no answer."""
+    """Shut down an attempt's connections before the next attempt starts.
+
+    The node closes them too, but slightly later. By then, a library's connection pool might have reused one, and sent a
+    request that never gets a response.
+    """
     for descriptor, tag in list(attempt.sockets.items()):
-        with contextlib.suppress(OSError):  # closed, as most are
+        with contextlib.suppress(OSError):  # Most are already closed.
             copy = os.dup(descriptor)
             try:
                 _shut_down(copy, tag)
@@ -47,7 +51,7 @@ def end_connections(attempt: RunningAttempt) -> None:
 
 
 class SourceTaggingLoop(MonitoredEventLoop):
-    """The loop of async steps, which connects in C."""
+    """An event loop that tags its own connections, which it opens in C and not through `socket`."""
 
     async def create_connection(self, protocol_factory: Any, *address: Any, **options: Any) -> Any:
         tagged = _tag_for(address[1] if len(address) > 1 else options.get("port"))
@@ -76,7 +80,11 @@ def _wrap_connect(connect: Any) -> Any:
 
 
 def _tag_for(port: object) -> tuple[RunningAttempt, str] | None:
-    """None also for what an earlier attempt has left running, such as the keeper of a pool: it works for others."""
+    """Return the current attempt and its tag, or None if the connection should not be tagged.
+
+    Background work of an ended attempt, such as a connection pool's maintenance thread, is not tagged because it serves
+    other attempts.
+    """
     attempt = find_current_attempt() if isinstance(port, int) and port in _ports else None
     if attempt is None or attempt.is_over:
         return None
@@ -85,12 +93,12 @@ def _tag_for(port: object) -> tuple[RunningAttempt, str] | None:
 
 
 def _shut_down(descriptor: int, tag: str) -> None:
-    """If it still is that socket. Raises OSError."""
+    """Shut down the socket if the descriptor still has this tag. Raises `OSError`."""
     sock = socket.SocketType(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK, 0, descriptor)
     try:
         if sock.getsockname()[:1] == (tag,):
             (unsent,) = struct.unpack("i", fcntl.ioctl(descriptor, _SIOCOUTQNSD, bytes(4)))
-            # one that reads no more is reset by the next byte that comes, with all that it has not sent
+            # After a read shutdown, the next incoming byte would reset the socket and discard its unsent data.
             sock.shutdown(socket.SHUT_WR if unsent else socket.SHUT_RDWR)
     finally:
         sock.detach()

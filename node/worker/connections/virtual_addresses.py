@@ -1,7 +1,7 @@
-"""What addresses mean behind a wall. Pure.
+"""Defines the virtual IP addresses that are used inside a sandbox. This module does no I/O.
 
-127.64.0.0/10 stands for names: the address that a connection goes to tells which one was meant. 127.128.0.0/9 stands
-for attempts: the address that it comes from may tell whose it is. Every other address means itself.
+A destination address in 127.64.0.0/10 identifies a host name. A source address in 127.128.0.0/9 is a source tag, which
+identifies the attempt that connects. All other addresses are literal.
 """
 
 from __future__ import annotations
@@ -16,24 +16,24 @@ LOOPBACK: Final = "127.0.0.1"
 LOCALHOST: Final = "localhost"
 
 remembered_names_max: Final = 16_384
-"""Of one runner: all that its attempts can use at once. The one that was not used for longest loses its address."""
+"""The maximum names per runner, enough for all its attempts at once. The least recently used is evicted."""
 
 _NAMES_FROM, _NAMES_COUNT = 0x7F40_0001, 2**22 - 1
 _TAGS_FROM, _TAGS_COUNT = 0x7F80_0000, 2**23 - 1  # without the broadcast address
 
 
 class VirtualAddressTable:
-    """The names that were looked up in one runner. An address goes to another name only after four million others."""
+    """Maps one runner's host names to virtual addresses. An address is reused only after four million others."""
 
     def __init__(self, taken: Collection[str] = ()) -> None:
-        """`taken`: addresses that rules name, and that so mean themselves."""
+        """Create the table. `taken` lists the addresses that policies name, which stay literal."""
         self._taken = frozenset(taken)
         self._addresses: OrderedDict[str, str] = OrderedDict()  # by name, least recently used first
         self._names: dict[str, str] = {}
         self._allocated = 0
 
     def address_of(self, name: str) -> str:
-        """The same for as long as the name is in use."""
+        """Return the name's virtual address, which is stable while the name is in use."""
         if name not in self._addresses:
             if len(self._addresses) >= remembered_names_max:
                 del self._names[self._addresses.popitem(last=False)[1]]
@@ -43,11 +43,11 @@ class VirtualAddressTable:
         return self._addresses[name]
 
     def hosts_for(self, address: str) -> tuple[str, ...]:
-        """The hosts that a connection to this address may be for, the likelier first; none: for a forgotten name."""
+        """Return the hosts that an address may stand for, most likely first. Empty for an evicted name."""
         if name := self._names.get(address):
             self._addresses.move_to_end(name)
             return (name,)
-        if address == LOOPBACK:  # libraries know that name without asking
+        if address == LOOPBACK:  # Libraries resolve `localhost` without DNS.
             return (LOOPBACK, LOCALHOST) if address in self._taken else (LOCALHOST, LOOPBACK)
         return () if is_virtual_address(address) and address not in self._taken else (address,)
 
@@ -60,17 +60,17 @@ class VirtualAddressTable:
 
 
 def is_virtual_address(address: str) -> bool:
-    """Of an IPv4 address."""
+    """Return whether an IPv4 address is in the range that stands for host names."""
     return 0 <= _number(address) - _NAMES_FROM < _NAMES_COUNT
 
 
 def source_tag_for(attempt: tuple[str, int, tuple[int, ...], int], step: str) -> str:
-    """The address that connections of a step in this attempt come from. Two may have the same: then it tells less."""
+    """Return the source address for a step's connections. A collision only makes attribution less precise."""
     return _text(_TAGS_FROM + zlib.crc32(ascii((attempt, step)).encode()) % _TAGS_COUNT)
 
 
 def is_source_tag(address: str) -> bool:
-    """Of an IPv4 address."""
+    """Return whether an IPv4 address is in the range of source tags."""
     return 0 <= _number(address) - _TAGS_FROM < _TAGS_COUNT
 
 

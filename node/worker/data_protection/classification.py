@@ -1,8 +1,9 @@
-"""A task of an execution with marked values: each result gets the classes of what its step reads.
+"""Propagates data classes through a task: each result gets the classes of the values that its step reads.
 
-The compiler says what a step reads (workflow/classes/reads.py); which classes that has is seen as the task's values are
-opened. So all is known before a step runs, also for what it logs. A value goes under the row of the innermost item
-around its step, unless it reads something marked from further out, which may be about other people.
+The compiler determines what a step reads (node/language/classification/reads.py), and decrypting the task's values
+reveals their classes. All classes are therefore known before a step runs, including those of its log lines. A value is
+encrypted under the key row of the innermost loop item that encloses its step. An outer row is used if the step reads
+classified data from an outer scope, which may concern other data subjects.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ _PARTIAL_MASKS_LEVEL: Final = 20
 
 
 class _Label(NamedTuple):
-    """The classes of a value, and how many items deep its row may be."""
+    """The data classes of a value, and the deepest loop nesting level whose key row it may use."""
 
     classes: DataClasses
     depth: int
@@ -94,7 +95,7 @@ def _merge_labels(labels: Iterable[_Label]) -> _Label:
 
 
 class TaskClassifier:
-    """Of one task: `opened`, then `closed`."""
+    """Tracks the data classes in one task. Call `decrypt_task` first and `encrypt_result` last."""
 
     def __init__(
         self,
@@ -104,7 +105,7 @@ class TaskClassifier:
         flows: Sequence[StepFlow],
         encryptor: TenantEncryptor | None,
     ) -> None:
-        """`sealer`: for what has no class, where the tenant's values are sealed."""
+        """Create the classifier. `encryptor` handles unclassified values if the tenant encrypts its values."""
         self._task_keys = keys
         self._keys = ClassKeys(tenant_key, seeds=keys.seeds)
         self._plan, self._flows = plan, flows
@@ -114,16 +115,12 @@ class TaskClassifier:
         self._results: dict[int, _Label] = {}
         self._seen: dict[int, _Label] = {}
         self._item = self._outer = self._state = self._task_label = _NONE
-        self._senders: set[str] = set()  # steps that read something marked
+        self._senders: set[str] = set()  # steps that read classified data
         self._hosts: set[str] = set()
         self._items: dict[bytes, bytes] = {}
-        self._round: tuple[int, bytes] | None = (
-            None  # a loop, and the results of its items as they are sealed
-        )
-        self._child_requirements: tuple[str, list[str]] = (
-            "",
-            [],
-        )  # of the workflow that it starts: its marks, its keys
+        self._round: tuple[int, bytes] | None = None  # a loop step, and the encrypted results of its items
+        # The classification tags and key expressions of the child workflow that the task starts.
+        self._child_requirements: tuple[str, list[str]] = ("", [])
         self._implied_classes: DataClasses = ()
         self._own: dict[int, _Label] = {}  # by step, the classes that it declares itself
         self._encrypted: Task | None = None  # the task as it arrived, if texts may be masked in parts
@@ -134,7 +131,7 @@ class TaskClassifier:
     # ---- before the steps run ---------------------------------------------------------------------------------
 
     def decrypt_task(self, task: Task) -> Task:
-        """The task with readable values. Raises Erased, SealBroken, ReferenceInvalid."""
+        """Return the task with decrypted values. Raises `DataErased`, `DecryptionFailed` or `ReferenceInvalid`."""
         if self._task_keys.row and self._task_keys.row not in self._task_keys.seeds:
             raise DataErased("the marked data of this execution is erased")
         self._rows += enclosing_item_rows(task.item)
@@ -164,7 +161,10 @@ class TaskClassifier:
         return replace(task, inputs=inputs, state=state, context=context, item=item, resume=resume)
 
     def _decrypt(self, value: bytes, foreign_depth: int = 0) -> tuple[bytes, _Label]:
-        """`strangers`: the depth of what is under other rows than those around the step."""
+        """Return the decrypted value and its label.
+
+        `foreign_depth` is the depth for data under key rows that do not enclose the step.
+        """
         if self._tenant_encryptor is not None:
             value = self._tenant_encryptor.decrypt(value)
         if not may_contain_classified(value):
@@ -182,14 +182,16 @@ class TaskClassifier:
         return object_of([(name, value) for name, (value, _) in fields.items()])
 
     def _decrypt_resume(self, step: int, resume: bytes) -> tuple[bytes | None, _Label]:
-        if resume.startswith(_NEEDED):  # the step asks for the same execution again, sealed by these
+        # The step requests the same child execution again, now encrypted to these requirements.
+        if resume.startswith(_NEEDED):
             requirements = codec.decode(resume)
             self._child_requirements = requirements.get(CLASSIFICATION_NEEDED, ""), requirements[KEYS_NEEDED]
             return None, _NONE
         if self._flows[step].subjects and (outcome := items_of(resume)):
             self._round = step, outcome[1]
         try:
-            return self._decrypt(resume, _INNERMOST)  # of its own items or child, or about the same people
+            # The value comes from the step's own items or child, or concerns the same data subjects.
+            return self._decrypt(resume, _INNERMOST)
         except DataErased:
             if self._plan.steps[step].type != "cache":
                 raise
@@ -198,12 +200,12 @@ class TaskClassifier:
     def _propagate(self, step: int, resumed: _Label) -> None:
         flow, id = self._flows[step], self._plan.steps[step].id
         read = self._read(flow.reads)
-        if (given := self._results.get(override_key(step))) is not None:  # by a person, at a breakpoint
+        if (given := self._results.get(override_key(step))) is not None:  # entered by a user at a breakpoint
             read = _merge_labels([read, given])
         if read.classes:
             self._senders.add(id)
         stored = _Label(self._task_keys.steps.get(id, ()), _INNERMOST)
-        # what the row lacks is an editor's key
+        # A name that the key row does not list is an editor key, not a data class.
         own = flow.introduced_classes and tuple(
             [name for name in flow.introduced_classes if name in self._task_keys.classes]
         )
@@ -228,19 +230,19 @@ class TaskClassifier:
             found.append(self._state)
         return _merge_labels(found)
 
-    # ---- while they do ----------------------------------------------------------------------------------------
+    # ---- while the steps run -------------------------------------------------------------------------------
 
     def encryptor(self) -> Encryptor | None:
-        """For what any of its steps logs, or keeps for the next attempt; None: they see nothing marked."""
+        """Return the encryptor for log lines and heartbeats, or None if no step sees classified data."""
         return self._encryptor(self._task_label) if self._task_label.classes else None
 
     def log_encryptors(self, step_id: str, text: str) -> tuple[Encryptor, Callable[[str], Encryptor]] | None:
-        """Return the sealers for the line of a `log` step and for its fields, or None for any other line."""
+        """Return the encryptors for the line of a `log` step and for its fields, or None for any other line."""
         step, texts = self._step_named(step_id), self._texts() if self.has_messages else None
         return texts.for_log(step, text, self._encryptor(self._task_label)) if texts and step else None
 
     def hidden(self, classes: Collection[str]) -> HiddenValues:
-        """The values that have another class than these."""
+        """Return which values have a data class that is not in `classes`."""
 
         def is_hidden(label: _Label) -> bool:
             return any(name not in classes for name in label.classes)
@@ -253,18 +255,18 @@ class TaskClassifier:
         )
 
     def decrypt_value(self, value: bytes) -> bytes:
-        """What the attempt before has kept."""
+        """Decrypt a value that the previous attempt saved."""
         return self._decrypt(value)[0]
 
     def record_connection(self, step: str, host: str) -> None:
-        """A step, or with "" one of them, sends something there."""
+        """Record `host` as a recipient if the step reads classified data. An empty `step` means any step."""
         if (step in self._senders if step else self._senders) and len(self._hosts) < _HOSTS_MAX:
             self._hosts.add(host.lower())
 
-    # ---- afterwards -------------------------------------------------------------------------------------------
+    # ---- after the steps have run --------------------------------------------------------------------------
 
     def encrypt_result(self, result: SegmentResult, policy: StepPolicy | None, tenant: str) -> SegmentResult:
-        """The result as it may leave the runner."""
+        """Encrypt each part of the result according to its data classes."""
         wait, spawn = result.wait, result.spawn
         try:
             wait = None if wait is None else self._encrypt_wait(wait, tenant)
@@ -285,7 +287,7 @@ class TaskClassifier:
         )
 
     def classification_update(self) -> ClassifiedDataUse | None:
-        """What the rows of the execution do not say yet."""
+        """Return the seed, classes, hosts and items that the execution's key rows do not record yet."""
         given = self._task_keys
         if not given.row:
             return ClassifiedDataUse(seed=new_seed())
@@ -322,14 +324,14 @@ class TaskClassifier:
         encryptor = self._encryptor(label)
         if self._round is None or self._round[0] != step or not label.classes:
             return encryptor.encrypt(value)
-        results = self._round[1]  # each stays under the row of its item
+        results = self._round[1]  # Each result stays under the key row of its item.
         fields = fields_of(value) or []
         return object_of(
             [(name, results if name == _RESULTS else encryptor.encrypt(each)) for name, each in fields]
         )
 
     def _encrypt_error(self, error: StepError, policy: StepPolicy | None) -> StepError:
-        """One of no step may tell of any input."""
+        """Encrypt an error. An error that belongs to no step may reveal any input, so it gets all classes."""
         blamed = [label for step, label in self._seen.items() if self._plan.steps[step].id == error.node]
         label = _merge_labels(blamed or [self._task_label, self._state])
         encryptor = self._encryptor(label)
@@ -357,7 +359,7 @@ class TaskClassifier:
         )
 
     def _encryptor_for(self, step: int, reads: ReadSet) -> Encryptor | None:
-        """Return the sealer for the values that a step reads, or None if they have no class.
+        """Return the encryptor for the values that a step reads, or None if they have no data class.
 
         The class of an approval or `http` step applies to its response, not to the values that it reads.
         """
@@ -375,7 +377,8 @@ class TaskClassifier:
     def _encrypt_wait(self, wait: Wait, tenant: str) -> Wait:
         if wait.kind == "child" and wait.data is not None:
             return self._encrypt_child_request(wait, wait.data, tenant)
-        if self._tenant_encryptor is not None and wait.kind != "signal":  # one name for all who share it
+        # The name must be the same in all executions that share it.
+        if self._tenant_encryptor is not None and wait.kind != "signal":
             tenant_encryptor = self._tenant_encryptor
             return encrypt_wait(
                 wait,
@@ -384,7 +387,10 @@ class TaskClassifier:
         return encrypt_wait(wait, lambda part: self._wait_encryptor(wait, part))
 
     def _encrypt_child_request(self, wait: Wait, request: bytes, tenant: str) -> Wait:
-        """Its inputs go under a row of its own, with the classes that they have here and those that it gives them."""
+        """Encrypt the inputs of a child execution under a new key row.
+
+        Each input gets the classes that it has here and those that the child workflow declares.
+        """
         tags_json, expressions = self._child_requirements
         marks = (
             msgspec.json.decode(tags_json, type=WorkflowClassification)
@@ -414,18 +420,16 @@ class TaskClassifier:
             keys = hash_classified_keys(
                 keys, inputs, marks, marker, tenant=tenant, execution_id=wait.name or ""
             )
-        rest = self._encryptor(
-            _NONE if names else self._seen[wait.step]
-        )  # what is no object is refused, but logged
+        # Inputs that are not an object are refused, but still reach the log.
+        rest = self._encryptor(_NONE if names else self._seen[wait.step])
         fields |= {
             INPUTS: encrypt_fields(encrypted or inputs, rest),
             KEYS: codec.encode(keys),
             _MARKS: codec.encode(tags_json),
         }
         label = _merge_labels(labels.values())
-        if (
-            label.classes and not key.subjects
-        ):  # it does not say whom it is about: about all that its inputs are
+        # The child names no data subjects, so it inherits those of its inputs.
+        if label.classes and not key.subjects:
             key = replace(key, follows=self._row(label))
         return replace(wait, data=object_of(list(fields.items())), key=key)
 
@@ -445,9 +449,8 @@ class TaskClassifier:
                 object_of([(_ITEM, of_item.encrypt(fields[_ITEM])), (INDEX, of_index.encrypt(fields[INDEX]))])
             )
         carry = None if spawn.carry is None else encryptor.encrypt(spawn.carry)
-        digest = spawn.digest and (self._tenant_encryptor or encryptor).digest(
-            spawn.digest
-        )  # as before it was resealed
+        # must stay the same after re-encryption
+        digest = spawn.digest and (self._tenant_encryptor or encryptor).digest(spawn.digest)
         return replace(spawn, items=items, carry=carry, digest=digest, keys=self._item_keys(spawn, label))
 
     def _item_keys(self, spawn: Spawn, items: _Label) -> dict[str, list[str]] | None:
@@ -467,7 +470,7 @@ class TaskClassifier:
         )
 
     def _row_of_item(self, expressions: Sequence[str], encoded: bytes) -> bytes | None:
-        """None: it names nobody."""
+        """Return the key row of a loop item, or None if the item names no data subject."""
         names = codec.decode(encoded)
         try:
             subjects = hash_subjects(self._keys.tenant_key, evaluate_subjects(expressions, names))
@@ -481,5 +484,5 @@ class TaskClassifier:
 
 
 def _new_row() -> bytes:
-    """As the id of an execution: rows that are made together lie together."""
+    """Return a new row ID. Like execution IDs, these sort by creation time."""
     return (time.time_ns() // 1_000_000).to_bytes(7, "big") + os.urandom(6)

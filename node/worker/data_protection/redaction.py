@@ -1,8 +1,8 @@
-"""Takes secrets out of what a task leaves behind: results, errors, heartbeats, log lines.
+"""Redacts secrets from the output of a task: results, errors, heartbeats and log lines.
 
-A step hands a secret to somebody outside, who may send it back, as it was or as part of something. Found are the secret
-itself and its usual disguises: JSON's escapes, URL encoding, hexadecimal digits, and base64 wherever it begins in a
-longer text (`Authorization: Basic …`). What a step turns into something else (a hash, a number) is not recognized.
+A service that receives a secret may send it back, alone or inside other data. The redactor finds the secret and its
+common encodings: JSON escapes, URL encoding, hexadecimal, and base64 at any offset in a longer text
+(`Authorization: Basic …`). It does not recognize other transformations, such as a hash or a number.
 """
 
 from __future__ import annotations
@@ -21,30 +21,36 @@ from node.language.values import Bytes
 from node.values.references import elements, text_element, text_of_element
 
 _FORM_CHARS_MIN: Final = 6
-"""A shorter piece of base64 would be found in ordinary texts."""
+"""The minimum length of a base64 form. A shorter one would match ordinary text."""
 _CUT_CHARS_MIN: Final = 5
-"""Error texts are cut at some length; so much of a secret at their end says too much."""
+"""The shortest prefix of a secret that is redacted at the end of a text, such as a truncated error."""
 _CUT_TEXT_CHARS_MIN: Final = 40
-"""No shorter text was cut. That counts for fields, as many are ordinary words: `local` is not the host `localhost`."""
+"""The length below which a text is assumed not to be truncated.
+
+This applies to the fields of secrets, which are often ordinary words: `local` must not match the host `localhost`.
+"""
 PART_CHARS_MIN: Final = 6
-"""A shorter text, such as a port, stands in ordinary results too."""
+"""The minimum length of a redacted value. Shorter ones, such as ports, also occur in ordinary results."""
 _LINE_CHARS_MIN: Final = 16
 _ENCODED_TOKENS_MAX: Final = 32
-"""Of the tokens of one attempt, the newest."""
+"""The number of an attempt's most recent tokens whose encoded forms are redacted too."""
 _SIGNATURE_CHARS_MIN: Final = 80
 _TOKEN: Final = "[secret token]"  # noqa: S105
 
 
 class TokenRedactor:
-    """Those that the cluster has signed for one attempt: there may be thousands, each of a kilobyte. All are found by
-    their header, which names our key, whole or cut off; the newest in their disguises too."""
+    """Redacts the tokens that the cluster has signed for one attempt.
+
+    There may be thousands, of about a kilobyte each. Complete and truncated tokens are found by their header, which
+    names the cluster's key. The most recent tokens are also found in encoded form.
+    """
 
     def __init__(self) -> None:
         self._headers: tuple[str, ...] = ()
         self._encoded_forms: tuple[tuple[str, ...], ...] = ()
 
     def add(self, token: str) -> None:
-        """One at a time; others may take out meanwhile."""
+        """Add a token. Calls must not overlap, but other threads may redact at the same time."""
         header = token.partition(".")[0]
         if header not in self._headers:
             self._headers += (header,)
@@ -54,7 +60,7 @@ class TokenRedactor:
         ]
 
     def redact(self, text: str) -> str:
-        """With `[secret token]` in the place of each."""
+        """Return the text with each token replaced by `[secret token]`."""
         for header in self._headers:
             if header in text:
                 text = re.sub(re.escape(header) + r"\.[\w-]*(?:\.[\w-]+)?", _TOKEN, text, flags=re.ASCII)
@@ -66,7 +72,7 @@ class TokenRedactor:
 
 
 class Redactor:
-    """For the secrets of one task: name -> value."""
+    """Replaces the secrets of one task, given by name and value, with placeholders."""
 
     def __init__(
         self, secrets: Mapping[str, str] | tuple[tuple[str, str], ...], tokens: TokenRedactor | None = None
@@ -84,11 +90,11 @@ class Redactor:
         self._prefixes = {form[:_CUT_CHARS_MIN] for form in self._forms}
 
     def may_be_in(self, encoded: bytes) -> bool:
-        """A quick look: False if it holds none of the secrets."""
+        """Return False if the bytes certainly contain none of the secrets. This is a fast precheck."""
         return any(map(encoded.__contains__, self._prefixes))
 
     def text(self, text: str) -> str:
-        """With `[secret NAME]` in the place of each, and of one whose end was cut off with the text's."""
+        """Replace each secret with `[secret NAME]`, including one that is truncated at the end of the text."""
         if self._tokens is not None:
             text = self._tokens.redact(text)
         text = _replace_all(text, self._in_texts)
@@ -104,7 +110,7 @@ class Redactor:
         return text
 
     def value(self, encoded: bytes) -> bytes:
-        """The same for the texts and files of an encoded value, keys of objects included."""
+        """Redact the strings, object keys and files in an encoded value."""
         if self._tokens is None and not self.may_be_in(encoded):
             return encoded
         parts: list[bytes] = []
@@ -130,7 +136,7 @@ class Redactor:
         return codec.encode(Bytes(data, *labels))
 
     def fields(self, fields: Mapping[str, Any]) -> dict[str, Any]:
-        """Of a log line."""
+        """Redact the names and values of a log line's fields."""
         return {
             self.text(name): value if isinstance(value, bool | int | float | None) else self.text(str(value))
             for name, value in fields.items()
@@ -138,7 +144,10 @@ class Redactor:
 
 
 def _replace_all(text: AnyStr, placeholders: Mapping[AnyStr, AnyStr]) -> AnyStr:
-    """From the left, the longest first. By no pattern: `re` keeps those, and takes seconds for a large secret."""
+    """Replace all matches from left to right, preferring the longest.
+
+    This avoids `re`, which caches its patterns and takes seconds for a large secret.
+    """
     matches = sorted([(text.find(form), -len(form), form) for form in placeholders if form in text])
     parts: list[AnyStr] = []
     done = 0
@@ -154,7 +163,7 @@ def _replace_all(text: AnyStr, placeholders: Mapping[AnyStr, AnyStr]) -> AnyStr:
 
 
 def iter_secret_parts(name: str, value: Any) -> Iterator[tuple[str, str]]:
-    """(name, text) of all in a secret that is looked for: `db.password` of one that has fields."""
+    """Yield (name, text) for each part of a secret to redact, such as `db.password` for a field."""
     if isinstance(value, dict | list):
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
             yield from iter_secret_parts(f"{name}.{key}", item)
@@ -163,18 +172,19 @@ def iter_secret_parts(name: str, value: Any) -> Iterator[tuple[str, str]]:
 
 
 def iter_encoded_forms(secret: str) -> Iterator[str]:
-    """The secret and its disguises."""
+    """Yield the secret and its common encodings."""
     yield secret
     data = secret.encode("utf-8", "surrogatepass")
+    # as Python prints it inside an object
     for printed in (
         repr(secret)[1:-1],
         ascii(secret)[1:-1],
         repr(data)[2:-1],
-    ):  # in an object that Python prints
+    ):
         yield printed
-        if "'" in secret and '"' not in secret:  # beside a text that has the other kind of quote
+        if "'" in secret and '"' not in secret:  # as part of a string that has both kinds of quote
             yield printed.replace("'", "\\'")
-    if "\n" in secret:  # what is printed leaves line by line; those that frame a key tell nothing
+    if "\n" in secret:  # Output is sent line by line. PEM boundary lines reveal nothing.
         lines = map(str.strip, secret.split("\n"))
         yield from (line for line in lines if len(line) >= _LINE_CHARS_MIN and not line.startswith("-----"))
     for ascii_only in (True, False):
@@ -192,7 +202,7 @@ def iter_encoded_forms(secret: str) -> Iterator[str]:
     yield data.hex()
     yield data.hex().upper()
     for before in range(3):
-        # what stands before the secret moves its bits; the digits at the ends are shared with its neighbours
+        # Preceding bytes shift the encoding, and the first and last characters depend on the adjacent bytes.
         length = before + len(data)
         digits = base64.b64encode(bytes(before) + data).decode().rstrip("=")
         inner = digits[(0, 2, 3)[before] : length * 8 // 6]

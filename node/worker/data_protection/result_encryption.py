@@ -1,4 +1,4 @@
-"""What of a task's result is sealed, and what stays readable for a coordinator."""
+"""Encrypts the result of a task, leaving readable the parts that the coordinator needs."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ KEYS: Final = codec.encode("keys")
 def encrypt_result(
     result: SegmentResult, encryptor: TenantEncryptor, policy: StepPolicy | None, keys_needed: Sequence[str]
 ) -> SegmentResult:
-    """All of it under the key of its tenant."""
+    """Encrypt all values of a result with the tenant's key."""
     wait = result.wait
     if wait is not None and wait.kind == "child" and wait.data is not None:
         wait = replace(wait, data=_encrypt_child_request(wait.data, wait.name or "", encryptor, keys_needed))
@@ -40,12 +40,12 @@ def encrypt_result(
 def encrypt_error(
     error: StepError, encryptor: Encryptor, policy: StepPolicy | None, *, item: Encryptor | None = None
 ) -> StepError:
-    """`item`: for the beginning of a loop's item, where that has other classes."""
+    """Encrypt an error's texts. `item` encrypts the loop item's preview, if its data classes differ."""
     phrases: Sequence[str] = BREAKER_PHRASES
     if policy is not None and policy.retry is not None:
         phrases = (*phrases, *policy.retry.retry_on)
     message = str(error.message)
-    # level 1 begins its texts so; the coordinator puts it before those that do not
+    # Leave the prefix of language version 1 readable, because the coordinator adds it where it is missing.
     prefix = f"error executing node {error.node}: "
     plain_prefix = prefix if message.startswith(prefix) else ""
     encrypted = encryptor.encrypt_text(
@@ -70,7 +70,10 @@ def _encrypt_child_request(
 
 
 def encrypt_wait(wait: Wait, encryptor_for: Callable[[str], Encryptor]) -> Wait:
-    """One that starts no execution. `of`: the sealer for a part, by its name in `StepFlow.parts`."""
+    """Encrypt a wait that does not start a child execution.
+
+    `encryptor_for` returns the encryptor for a part, given its name in `StepFlow.parts`.
+    """
     if wait.kind.startswith("cache_"):
         data = None if wait.data is None else encryptor_for("value").encrypt(wait.data)
         return replace(wait, name=encryptor_for("name").hash_text("cache", wait.name or ""), data=data)
@@ -87,7 +90,7 @@ def encrypt_wait(wait: Wait, encryptor_for: Callable[[str], Encryptor]) -> Wait:
             deputies=tuple(map(encryptor_for("escalate").encrypt_text, wait.ask.deputies)),
         )
         wait = replace(wait, ask=ask)
-    if wait.kind == "signal" and wait.data is not None:  # who may decide
+    if wait.kind == "signal" and wait.data is not None:  # the list of approvers
         approvers = codec.decode(wait.data)
         return replace(
             wait, data=codec.encode([encryptor_for("approvers").encrypt_text(name) for name in approvers])
@@ -105,6 +108,6 @@ def _encrypt_spawn(spawn: Spawn, encryptor: TenantEncryptor) -> Spawn:
 
 
 def encrypt_fields(value: bytes, encryptor: Encryptor) -> bytes:
-    """An object whose fields are replaced one by one elsewhere: each is sealed by itself."""
+    """Encrypt each field of an object separately, so that fields can later be replaced individually."""
     fields = fields_of(value)
     return encryptor.encrypt(value) if fields is None else encryptor.encrypt_fields(fields)

@@ -1,8 +1,9 @@
-"""What a task may open beside its plan: sealed values of its tenant, and the secrets that its steps read.
+"""Gives a task access to its tenant's encrypted values and to the secrets that its steps read.
 
-`Access` is made by the runner from what the node sent along. Values are opened before the steps run; afterwards secrets
-are taken out of everything that leaves the runner, then it is sealed. What a coordinator decides by stays readable:
-which edges are live, how many items a loop has, how long and for what a step waits.
+The runner builds a `TaskAccess` from the keys and secrets that the node sent with the task. Values are decrypted before
+the steps run. Everything that leaves the runner is first redacted and then encrypted. The data that the coordinator
+needs for its decisions stays readable: which edges are live, how many items a loop has, and how long and for what a
+step waits.
 """
 
 from __future__ import annotations
@@ -28,11 +29,12 @@ from node.worker.data_protection.result_encryption import encrypt_error, encrypt
 
 _KEYS_NEEDED: Final = codec.encode({KEYS_NEEDED: []})[:-1]
 _redactor_lock: Final = threading.Lock()
-_connection_redactor: Final = lru_cache(maxsize=64)(Redactor)  # making one costs more than a query
+# Cached, because building a redactor costs more than a query.
+_connection_redactor: Final = lru_cache(maxsize=64)(Redactor)
 
 
 class TaskAccess:
-    """Of one task. Methods may be called by several threads."""
+    """Decrypts the inputs of one task, and redacts and encrypts its outputs. Thread-safe."""
 
     __slots__ = (
         "_encryptor",
@@ -54,8 +56,10 @@ class TaskAccess:
         links: LinkSigner | None = None,
         classifier: TaskClassifier | None = None,
     ) -> None:
-        """`links`: makes the addresses by which others send something to the execution. `marking`: where that has
-        marked values."""
+        """Set up the protection of one task.
+
+        `links` creates signed links to the execution. `classifier` is given if the execution has classified values.
+        """
         self.classifier = classifier
         self.tenant = tenant
         self.links = links
@@ -69,7 +73,7 @@ class TaskAccess:
         self._keys_needed: list[str] = []
 
     def hide(self, name: str, value: Any) -> None:
-        """One more secret to take out. Not for NO_ACCESS, which all tasks share."""
+        """Add a secret to redact. Must not be called on `NO_ACCESS`, which all tasks share."""
         assert self is not NO_ACCESS, "a task whose steps can ask has its own"
         with _redactor_lock:
             known = set(self._hidden)
@@ -78,13 +82,13 @@ class TaskAccess:
                 self._redactor = Redactor(self._hidden, self._tokens)
 
     def hide_connection(self, parts: tuple[tuple[str, str], ...]) -> None:
-        """The same for the secrets of its connection, before the task starts."""
+        """Add the secrets of the task's connection to those to redact. Call before the task starts."""
         assert self is not NO_ACCESS, "a task whose steps can ask has its own"
         self._redactor = Redactor(self._hidden + parts) if self._hidden else _connection_redactor(parts)
         self._hidden += parts
 
     def hide_token(self, token: str) -> None:
-        """The same for a token of the step's own name."""
+        """Add a workload identity token of the step to the values to redact."""
         assert self is not NO_ACCESS, "a task whose steps can ask has its own"
         with _redactor_lock:
             if self._tokens is None:
@@ -93,14 +97,14 @@ class TaskAccess:
             self._tokens.add(token)
 
     def decrypt_task(self, task: Task) -> Task:
-        """The task with readable values. Raises SealBroken, ReferenceInvalid."""
+        """Return the task with decrypted values. Raises `DecryptionFailed` or `ReferenceInvalid`."""
         if self.classifier is not None:
             return self.classifier.decrypt_task(task)
         encryptor = self._encryptor
         if encryptor is None:
             return task
         if task.resume is not None and task.resume.startswith(_KEYS_NEEDED):
-            # the step asks for the same execution again, this time with the keys that only we can compute
+            # The step requests the same child execution again, now with the keys that only a runner can compute.
             self._keys_needed = codec.decode(task.resume)[KEYS_NEEDED]
             task = replace(task, resume=None)
 
@@ -117,7 +121,7 @@ class TaskAccess:
         )
 
     def protect_result(self, result: SegmentResult, policy: StepPolicy | None) -> SegmentResult:
-        """The result as it may leave the runner."""
+        """Redact and encrypt a result before it leaves the runner."""
         if self._redactor is not None:
             result = _redacted(result, self._redactor)
         if self.classifier is not None:
@@ -132,31 +136,35 @@ class TaskAccess:
         return self._encryptor if self.classifier is None else self.classifier.encryptor() or self._encryptor
 
     def protect_error(self, error: StepError, policy: StepPolicy | None) -> StepError:
-        """The same for an error that no step reported."""
+        """Redact and encrypt an error that did not come from a step."""
         if self._redactor is not None:
             error = _redacted_error(error, self._redactor)
         encryptor = self._task_encryptor()
         return error if encryptor is None else encrypt_error(error, encryptor, policy)
 
     def protect_value(self, value: bytes) -> bytes:
-        """The same for the details of a heartbeat."""
+        """Redact and encrypt the details of a heartbeat."""
         if self._redactor is not None:
             value = self._redactor.value(value)
         encryptor = self._task_encryptor()
         return value if encryptor is None else encryptor.encrypt(value)
 
     def decrypt_value(self, value: bytes) -> bytes:
-        """Such details again. Raises SealBroken."""
+        """Decrypt the details of a heartbeat. Raises `DecryptionFailed`."""
         if self.classifier is not None:
             return self.classifier.decrypt_value(value)
         return value if self._encryptor is None else self._encryptor.decrypt(value)
 
     def redacted(self, text: str) -> str:
-        """Without secrets."""
+        """Return the text with its secrets redacted."""
         return text if self._redactor is None else self._redactor.text(text)
 
     def url_for_trace(self, url: str) -> str:
-        """An address as traces may tell it: without secrets, and without what may be a value where these are sealed."""
+        """Return the URL with its secrets redacted, for use in a trace.
+
+        If the task's values are encrypted, the path, query and fragment are hidden too, because they may contain
+        values.
+        """
         url = self.redacted(url)
         if self._task_encryptor() is None:
             return url
@@ -166,13 +174,13 @@ class TaskAccess:
     def protect_log_line(
         self, text: str, fields: dict[str, Any], step: str = ""
     ) -> tuple[str, dict[str, Any]]:
-        """A line without secrets of what a step printed or logged, as it may leave the runner."""
+        """Protect a log line and its fields before they leave the runner. `text` must be redacted already."""
         if self._redactor is not None:
             fields = self._redactor.fields(fields)
         encryptor = self._task_encryptor()
         if encryptor is None:
             return text, fields
-        if not isinstance(encryptor, TenantEncryptor):  # a number may name a person, too
+        if not isinstance(encryptor, TenantEncryptor):  # A number can identify a person too.
             fields = {name: str(value) for name, value in fields.items()}
         log_step_encryptors = (
             self.classifier.log_encryptors(step, text) if self.classifier is not None and step else None
@@ -184,35 +192,38 @@ class TaskAccess:
         }
         return for_text.encrypt_text(text), encrypted
 
-    # ---- as a `Veil`, for the conditions of breakpoints
+    # ---- The `ConditionRedactor` protocol, for breakpoint conditions
 
     @property
     def is_encrypted(self) -> bool:
-        """See Veil."""
+        """Whether the task has encrypted or classified values."""
         return self._encryptor is not None or self.classifier is not None
 
     @property
     def has_secrets(self) -> bool:
-        """See Veil."""
+        """Whether the task has any secrets to redact."""
         return self._redactor is not None
 
     def redacted_value(self, value: bytes) -> bytes:
-        """See Veil."""
+        """Return the encoded value with its secrets redacted."""
         return value if self._redactor is None else self._redactor.value(value)
 
     def hidden(self, classes: Collection[str]) -> HiddenValues:
-        """See Veil."""
+        """Return which values have a data class that is not in `classes`."""
         return NOTHING_HIDDEN if self.classifier is None else self.classifier.hidden(classes)
 
 
 NO_ACCESS: Final = TaskAccess(None, None)
 
 
-# ---- secrets taken out ------------------------------------------------------------------------------------------
+# ---- Redaction ---------------------------------------------------------------------------------------------
 
 
 def _redacted(result: SegmentResult, redactor: Redactor) -> SegmentResult:
-    """A step that only computes may ask for a secret too, and what follows it in its task may loop or wait."""
+    """Redact every part of a result, including its wait and spawn requests.
+
+    A pure step can request a secret too, and a later step of the same task may loop or wait.
+    """
     return replace(
         result,
         outputs={step: redactor.value(value) for step, value in result.outputs.items()},

@@ -35,7 +35,7 @@ _RECORD_FIELDS: Final = frozenset({"logger", "event", "execution_id", "step_id"}
 
 
 class TextParts:
-    """Splits the texts of one task. Each `whole` argument is the sealer that would encrypt all of the text."""
+    """Splits the texts of one task. Each `whole` argument is the encryptor for the entire text."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class TextParts:
         self._filled = filled
 
     def for_approval(self, index: int, field: str, whole: Encryptor) -> Encryptor:
-        """Return the sealer for `title`, `text` or `show.NAME` of an approval step."""
+        """Return the encryptor for `title`, `text` or `show.NAME` of an approval step."""
         step, path = self._plan.steps[index], field.split(".", 1)
         if path[0] not in ("title", "text", "show"):
             return whole
@@ -75,13 +75,13 @@ class TextParts:
         )
 
     def for_error(self, step: StepPlan | None, code: str, whole: Encryptor) -> Encryptor:
-        """Return the sealer for the message of an error."""
+        """Return the encryptor for the message of an error."""
         return self._partial_encryptor(whole, lambda message: self._split_error(step, code, message, whole))
 
     def for_log(
         self, step: StepPlan, text: str, whole: Encryptor
     ) -> tuple[Encryptor, Callable[[str], Encryptor]] | None:
-        """Return the sealers for the line of a `log` step and for each of its fields, or None for any other line."""
+        """Return the encryptors for the line of a `log` step and for its fields, or None for any other line."""
         raw = step.step.raw or {}
         parts = self._split_template(step, raw.get("message"), whole) if step.type == "log" else None
         if parts is None or "".join([part.text for part in parts]) != text:

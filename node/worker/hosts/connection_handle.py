@@ -1,4 +1,4 @@
-"""A connection as one host has it, and the answers to where it may go."""
+"""Tracks a connection in a package host, and decides which addresses it may reach."""
 
 from __future__ import annotations
 
@@ -14,12 +14,15 @@ from node.worker.data_protection.redaction import Redactor, iter_encoded_forms, 
 from node.worker.hosts.interfaces import ConnectionProvider, DecryptedConnection, HostFailed
 
 reached_max: Final = 256
-"""Different hosts and ports of one connection."""
+"""The maximum number of distinct endpoints per connection."""
 
 
 @dataclass(eq=False)
 class ConnectionHandle:
-    """`visit`: of who has used it last. `reached`: the checked addresses of each (host, port)."""
+    """The node's record of one connection in one host.
+
+    `access_session` belongs to its most recent user. `reached` has the checked addresses of each (host, port).
+    """
 
     number: int
     opened: DecryptedConnection
@@ -31,7 +34,7 @@ class ConnectionHandle:
 
     @cached_property
     def hidden(self) -> tuple[tuple[str, str], ...]:
-        """(name, text) of its secrets."""
+        """The (name, text) pairs of the connection's secrets."""
         opened = self.opened
         return tuple(
             part
@@ -45,13 +48,17 @@ class ConnectionHandle:
 
     @cached_property
     def forms(self) -> dict[str, tuple[str, str]]:
-        """The same by their disguises."""
+        """The (name, text) pairs of the connection's secrets, keyed by each of their encoded forms."""
         return {form: part for part in self.hidden for form in iter_encoded_forms(part[1])}
 
     async def authorize_endpoint(
         self, connections: ConnectionProvider, authorizer: EgressAuthorizer | None, given: str, port: int
     ) -> list[str]:
-        """`gate`: behind a wall. That asks the rules too, but can give no reason. Raises ThaiyyalError."""
+        """Check an endpoint, and return its addresses, or [] in a sandbox. Raises `ThaiyyalError`.
+
+        `authorizer` is given for a sandboxed host. The egress proxy applies the policies too, but it cannot tell the
+        caller why it refuses.
+        """
         try:
             host = normalize_host(given)
             endpoint = format_endpoint_cached(host, port)
@@ -74,6 +81,6 @@ class ConnectionHandle:
         return addresses if authorizer is None else []
 
     def addresses_of(self, host: str, port: int) -> list[str] | None:
-        """For its wall, which cannot tell the names of the loopback apart."""
+        """Return the checked addresses for the egress proxy, which cannot tell `localhost` from 127.0.0.1."""
         candidates = (LOCALHOST, LOOPBACK) if host in (LOCALHOST, LOOPBACK) else (host,)
         return next((self.reached[each, port] for each in candidates if (each, port) in self.reached), None)

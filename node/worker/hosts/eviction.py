@@ -1,8 +1,8 @@
-"""Which hosts start, and which make room for others. Pure.
+"""Decides which package hosts give up their slots for waiting ones. This module has no side effects.
 
-Those that wait are served in order. An idle host makes room at once; a busy one that has had its turn gets no new work,
-and ends with its last. That may take hours, so after a turn the next one is asked. Nothing that runs is ended, and a
-host that reads triggers stays.
+Waiting hosts are served in order. An idle host is evicted immediately. A busy host that has used its time slice gets no
+new work, and exits after its last call. That may take hours, so the next host is asked after another time slice.
+Running calls are never interrupted, and hosts that read triggers are never evicted.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ TIME_SLICE_S: Final = 2.0
 
 
 class HostSlot(NamedTuple):
-    """Of a host that has a process. `since`: it is idle, it was ready, or it is `finishing` its last work."""
+    """The state of a running host. `since` is when it became idle, became ready, or was asked to finish."""
 
     state: Literal["idle", "busy", "stays", "finishing", "leaving"]
     since: float
 
 
 def choose_hosts_to_evict(slots: Sequence[HostSlot], *, waiting: int, idle_s: float, now: float) -> list[int]:
-    """Which of these are to leave, for so many that find no place."""
+    """Return the indexes of the hosts to evict, for `waiting` others or for being idle for `idle_s`."""
     by_age = sorted(range(len(slots)), key=lambda at: slots[at].since)
     idle = [at for at in by_age if slots[at].state == "idle"]
     busy = [at for at in by_age if slots[at].state == "busy" and now - slots[at].since >= TIME_SLICE_S]

@@ -1,8 +1,8 @@
-"""One host as the node sees it.
+"""The node's handle on one package host.
 
-    wanted ──► its folder is there ──► it has a place: started ──► ready ──► leaving: no new users ──► gone
+    requested ──► package installed ──► slot granted, started ──► ready ──► leaving: no new leases ──► gone
 
-Whoever needs it holds a `Lease`, from before it is ready to the end of their work.
+Each user of a host holds a `HostLease`, from before the host is ready until that user's work ends.
 """
 
 from __future__ import annotations
@@ -45,20 +45,20 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("thaiyyal.worker")
 
-_ADDRESS_REQUESTS_MAX: Final = 1024  # questions of one host that are under way
+_ADDRESS_REQUESTS_MAX: Final = 1024  # pending requests per host
 
 
 class HostKey(NamedTuple):
-    """Those with the same one share a host."""
+    """Identifies a host. Tasks and operations with the same key share one."""
 
     pin: str
     tenant: str
-    rights: StepPermissions | None  # behind a wall
-    group: int = 0  # 0: steps; from 1 on: triggers; below 0: a package that is only tried
+    rights: StepPermissions | None  # set if the host is sandboxed
+    group: int = 0  # 0 for steps, positive for triggers, negative for a package that is only being checked
 
 
 class HostLease:
-    """One user of a host: a task, or an operation of the node. `number` names it in frames."""
+    """One use of a host, by a task or by an operation of the node. `number` identifies it in frames."""
 
     __slots__ = ("_deadline", "access_session", "handle", "host", "is_running", "number")
 
@@ -69,21 +69,21 @@ class HostLease:
         self.access_session = session
         self.number = next(host.numbers)
         self.handle = None if opened is None or session is None else host.handle_for(opened, session)
-        self.is_running = False  # the host has it, and has not answered
+        self.is_running = False  # The call was sent, and the host has not responded.
         self._deadline: asyncio.TimerHandle | None = None
         host.leases[self.number] = self
 
     def on_ready(self) -> None:
-        """Its host is; not called if that was so from the beginning."""
+        """Handle the host becoming ready. Not called if it was ready when the lease was created."""
 
     def on_frame(self, kind: int, body: bytes) -> None:
-        """Raises ValueError for what is no message."""
+        """Handle a frame of this call. Raises `ValueError` if the frame is invalid."""
 
     def on_gone(self, error: HostFailed, *, was_running: bool) -> None:
-        """Its host has ended, or has not started."""
+        """Handle the host's exit, or its failure to start."""
 
     def start_call(self, kind: int, body: bytes) -> None:
-        """The host is ready."""
+        """Send the call, preceded by its connection if the host lacks it. The host must be ready."""
         process, handle = self.host.process, self.handle
         assert process is not None
         if handle is not None and not handle.is_sent:
@@ -95,7 +95,7 @@ class HostLease:
         process.send_frame(kind, self.number, body)
 
     def stop(self, within_s: float) -> None:
-        """If it runs: it ends by then, or takes its host with it."""
+        """Cancel the call if it is running, and kill the host unless the call ends in `within_s`."""
         if not self.is_running or self.host.process is None:
             return
         loop = asyncio.get_running_loop()
@@ -112,7 +112,7 @@ class HostLease:
             self.host.kill("a call in it did not end when it was asked to")
 
     def release(self) -> None:
-        """It does not run. Idempotent."""
+        """Release the lease, whose call must not be running. Idempotent."""
         host = self.host
         if host.leases.pop(self.number, None) is None:
             return
@@ -127,7 +127,7 @@ class HostLease:
 
 
 class HostOwner(Protocol):
-    """See hosts.py."""
+    """The members of `HostManager` that a host uses."""
 
     settings: WorkerSettings
     access_broker: AccessBroker
@@ -137,7 +137,7 @@ class HostOwner(Protocol):
 
 
 class PackageHost:
-    """`error`: why it is gone; None until it is."""
+    """Tracks the lifecycle, leases and connections of one host. `error` is None until the host is gone."""
 
     def __init__(self, key: HostKey, owner: HostOwner) -> None:
         self.key: Final = key
@@ -149,11 +149,11 @@ class PackageHost:
         self.process: HostProcess | None = None
         self.error: HostFailed | None = None
         self.is_ready = self.is_leaving = self.is_ending = False
-        self.has_secrets = key.group > 0  # or values that may be sealed
+        self.has_secrets = key.group > 0  # or values that may need encryption
         self.kill_reason = ""
         self.ready_at = self.used_at = clocks.awake()
-        self.eviction_requested_at = self.used_at  # to make room
-        self._handles: dict[int, ConnectionHandle] = {}  # by the id of what is opened
+        self.eviction_requested_at = self.used_at
+        self._handles: dict[int, ConnectionHandle] = {}  # by `id()` of the opened connection
         self._tasks: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._egress_proxy: EgressProxy | None = None
@@ -162,15 +162,15 @@ class PackageHost:
         self._pinged_at, self._has_responded = 0.0, True
 
     def run(self, work: Any) -> None:
-        """In the background, no longer than it lives."""
+        """Run `work` in a background task that is cancelled when the host is gone."""
         task = asyncio.create_task(work, name=f"host of {self.key.pin}")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    # ---- life
+    # ---- lifecycle
 
     def start(self, get_sandbox: Callable[[], SandboxBuilder]) -> None:
-        """It has a folder and a place."""
+        """Start the process. The package must be installed, and the host must have a slot."""
         assert self.folder is not None
         settings, rights = self.owner.settings, self.key.rights
         try:
@@ -184,7 +184,7 @@ class PackageHost:
         self._kill_after(settings.start_timeout_s, f"it was not loaded after {settings.start_timeout_s:g} s")
 
     def end(self) -> None:
-        """Its connections get a moment to close, unless somebody still uses it."""
+        """Stop the host. If it is idle, it gets a grace period to close its connections."""
         self.is_leaving = self.is_ending = True
         if self.process is None:
             self.fail_start("it is needed no more")
@@ -195,7 +195,10 @@ class PackageHost:
             self.kill("its node stops, or its package is removed")
 
     def check_liveness(self, now: float, within_s: float) -> None:
-        """A trigger that blocks the event loop would look like one without messages."""
+        """Ping the host, and kill it if it did not respond to the previous ping.
+
+        Otherwise, a trigger that blocks the event loop would look like one that has no messages.
+        """
         if now - self._pinged_at < within_s:
             return
         if not self._has_responded:
@@ -204,13 +207,13 @@ class PackageHost:
         self._send_request("ping")
 
     def _send_request(self, what: str) -> int:
-        """Something that no lease waits for; its number."""
+        """Send a request that belongs to no lease, and return its number."""
         assert self.process is not None
         self.process.send_frame(wire.DO, number := next(self.numbers), pack([what, 0]))
         return number
 
     def kill(self, reason: str) -> None:
-        """`on_death` follows."""
+        """Kill the process. `on_death` is called later."""
         assert self.process is not None
         self.kill_reason = self.kill_reason or reason
         self.is_leaving = True
@@ -248,12 +251,12 @@ class PackageHost:
             lease.on_gone(error, was_running=was_running)
         self.owner.schedule_reconcile()
 
-    # ---- what it says
+    # ---- messages from the host
 
     def output_filter(
         self, handle: ConnectionHandle | None, session: AccessSession | None
     ) -> HostOutputFilter:
-        """For what it says to this user."""
+        """Return the filter that sanitizes the host's output for one lease."""
         return HostOutputFilter(self.leak_detector, self.owner.access_broker, handle, session)
 
     def on_frame(self, kind: int, number: int, body: bytes) -> None:
@@ -266,7 +269,7 @@ class PackageHost:
             try:
                 lease.on_frame(kind, body)
             except (ValueError, msgspec.MsgspecError):
-                lease.is_running = True  # it has no answer, and is lost with the host
+                lease.is_running = True  # The call has no valid response, and is lost with the host.
                 raise
         elif number == self._close_request:
             self.kill("it is needed no more")
@@ -319,7 +322,7 @@ class PackageHost:
         return True
 
     def _access_sessions(self) -> list[AccessSession]:
-        """Between calls, a connection dials in the name of who has used it last."""
+        """Return the sessions that own new network connections: the running calls, or else the last users."""
         running = [
             each.access_session
             for each in self.leases.values()
@@ -330,7 +333,7 @@ class PackageHost:
     # ---- connections
 
     def handle_for(self, opened: DecryptedConnection, session: AccessSession) -> ConnectionHandle:
-        """With one more user."""
+        """Return the handle for a connection, and count one more user of it."""
         handle = self._handles.get(id(opened))
         if handle is None:
             handle = self._handles[id(opened)] = ConnectionHandle(next(self.numbers), opened, session)
@@ -339,7 +342,7 @@ class PackageHost:
         return handle
 
     def release_handles(self, is_wanted: Callable[[ConnectionHandle], bool]) -> None:
-        """Close the connections that nobody uses, unless they are wanted."""
+        """Close the unused connections for which `is_wanted` is false."""
         for key, handle in list(self._handles.items()):
             if not handle.users and not is_wanted(handle):
                 del self._handles[key]

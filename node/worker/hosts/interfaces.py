@@ -1,4 +1,4 @@
-"""What hosts need of features, and what they give them."""
+"""The types and protocols through which package hosts and features work together."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from thaiyyal.contract.triggers import TriggerContext
 
 
 class HostFailed(ThaiyyalError):
-    """The code of a package has raised, or its host has ended. The text is without the connection's secrets."""
+    """A package raised an error, or its host exited. The message has the connection's secrets redacted."""
 
     code = "host_failed"
 
     def __init__(
         self, message: str, *, code: str = "host_failed", field: str = "", retryable: bool = True
     ) -> None:
-        """`field`: of the connection, to be corrected."""
+        """Create the error. `field` names the connection field that needs to be corrected."""
         super().__init__(message)
         self.code = code  # type: ignore[misc]
         self.field = field
@@ -29,60 +29,63 @@ class HostFailed(ThaiyyalError):
 
 
 class PackageProvider(Protocol):
-    """Those of the cluster, on this node."""
+    """Provides the cluster's packages on this node."""
 
     async def described(self, pin: str) -> PackageDescription:
-        """Also of one that cannot run here. Raises NotFound, Unavailable."""
+        """Return a package's description, even if it cannot run here. Raises `NotFound` or `Unavailable`."""
         ...
 
     async def folder(self, pin: str) -> Path:
-        """Where its wheels are unpacked, as in a site-packages; waits while they are. Raises ThaiyyalError."""
+        """Return the package's site-packages directory, once it is unpacked. Raises `ThaiyyalError`."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class DecryptedConnection:
-    """A connection with its secrets. `fields` are plain JSON, and only those that were set."""
+    """A connection with its secrets. `fields` holds only the fields that were set, as plain JSON."""
 
     tenant: str
     name: str
     type: str
     fields: Mapping[str, Any] = field(repr=False)
-    secrets: tuple[str, ...] = ()  # which of the fields
-    allowed: tuple[str, ...] = ()  # what an admin lets it reach beyond the node's rules
+    secrets: tuple[str, ...] = ()  # names of the secret fields
+    allowed: tuple[str, ...] = ()  # destinations that an admin allows beyond the node's rules
 
 
 class ConnectionProvider(Protocol):
-    """Those of all tenants, on this node."""
+    """Provides the connections of all tenants on this node."""
 
     def opened(self, tenant: str, name: str) -> DecryptedConnection:
-        """The same object until it changes: this is asked for each task. Raises ThaiyyalError."""
+        """Return the decrypted connection. Raises `ThaiyyalError`.
+
+        This is called for each task, and must return the same object until the connection changes.
+        """
         ...
 
     async def reach(self, connection: DecryptedConnection, host: str, port: int) -> list[str]:
-        """The checked addresses of the host. Raises ThaiyyalError, which says what to allow."""
+        """Return the host's checked addresses. Raises a `ThaiyyalError` that says what to allow."""
         ...
 
     def reach_path(self, connection: DecryptedConnection, path: str) -> str:
-        """The real path. Raises ThaiyyalError, which says what to allow."""
+        """Check a file path, and return its real path. Raises a `ThaiyyalError` that says what to allow."""
         ...
 
     def tell(self, connection: DecryptedConnection, error: HostFailed | None) -> None:
-        """It has failed for a step or a trigger; None: it has been opened."""
+        """Record that the connection failed for a step or trigger, or that it opened if `error` is None."""
 
 
 class PackageTrigger(NamedTuple):
-    """A trigger as a schedule names it. `fields` are plain JSON, with the name of its `connection`."""
+    """A package's trigger as a schedule configures it. `fields` is plain JSON, including `connection`."""
 
     pin: str
     trigger: str
     tenant: str
-    workflow: str  # that it starts: rules about connections know the trigger by it
+    workflow: str  # The workflow that it starts, which identifies the trigger in connection policies.
     fields: Mapping[str, Any]
 
 
 class TriggerReadOptions(NamedTuple):
-    """What is to be read of a source."""
+    """The partition and position from which to read a trigger, and its context."""
 
     partition: str
     position: str | None
@@ -90,7 +93,7 @@ class TriggerReadOptions(NamedTuple):
 
 
 class TriggerItem(NamedTuple):
-    """An `Event` of the contract, without secrets; or a `Progress`, which is no message."""
+    """An item that a trigger yielded: a redacted `Event`, or a `Progress` if `is_message` is False."""
 
     is_message: bool
     value: Value
@@ -98,17 +101,20 @@ class TriggerItem(NamedTuple):
     id: str | None
     redelivered: bool
     behind: int | None
-    problem: str = ""  # why its value could not be passed on; it is None then, or its JSON text
+    problem: str = ""  # Why the value could not be converted. `value` is then None or its JSON text.
     # For a `Progress`, `problem` holds its warning.
 
 
 class TriggerEventStream(Protocol):
-    """One call of a trigger's function. It runs ahead of `acknowledge` by the context's `prefetch` at most."""
+    """One running call of a trigger function, with at most `prefetch` unacknowledged items."""
 
     async def take(self) -> list[TriggerItem]:
-        """All that has come; waits for one, and may be cancelled meanwhile. Empty: the function has ended. Raises
-        HostFailed, behind what came before."""
+        """Wait for at least one item, and return all that have arrived. The wait may be cancelled.
+
+        An empty list means that the function has ended. Raises `HostFailed`, but only after all earlier items are
+        returned.
+        """
         ...
 
     async def acknowledge(self, count: int) -> None:
-        """The oldest so many that were taken, messages or not. Returns when the server knows. Raises HostFailed."""
+        """Acknowledge the oldest `count` taken items of either kind, and wait for the server. Raises `HostFailed`."""

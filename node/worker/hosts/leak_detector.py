@@ -1,8 +1,9 @@
-"""Secrets that stray: a host has those of many connections, and may give one out in the call of another, or of none.
+"""Finds secrets that a package host leaks from one connection into an unrelated call.
 
-They cannot be taken out as a call's own are. The password `postgres` of one connection would change the rows of
-another, and whoever may not use a connection could try a list of words, and see which one goes. So only whole ones are
-found, and one that is short enough to be a word, or to be guessed, only in errors and logs of those who may use it.
+These cannot be redacted like a call's own secrets. The password `postgres` of one connection would corrupt the rows of
+another. A user without access to a connection could also submit a word list and see which word is redacted. So only
+complete secrets are matched. A secret that is short enough to be a word or to be guessed is redacted only in errors and
+logs, and only for callers who may use its connection.
 """
 
 from __future__ import annotations
@@ -16,17 +17,17 @@ from node.worker.data_protection.redaction import iter_encoded_forms
 from thaiyyal.contract.serialization import pack
 
 SecretParts = tuple[tuple[str, str], ...]
-"""(name, text) of secrets."""
+"""The (name, text) pairs of secrets."""
 
 LONG_CHARS_MIN: Final = 16
 tracked_secrets_max: Final = 1024
-"""Secrets that a host has had, and that are looked for in what it says for other connections: the newest."""
-_CHARS_MAX: Final = 512 * 1024  # of these together
-_SEARCHES_MAX: Final = 64  # in one body
+"""The number of a host's most recent secrets that are searched for in its output."""
+_CHARS_MAX: Final = 512 * 1024  # total length of the tracked secrets
+_SEARCHES_MAX: Final = 64  # per message body
 
 
 class SecretLeakDetector:
-    """Of one host. A search takes no longer for many secrets than for one."""
+    """Indexes the secrets sent to one host. Search time does not grow with the number of secrets."""
 
     def __init__(self) -> None:
         self._connections: dict[tuple[str, str], str] = {}  # by part, the oldest first
@@ -35,7 +36,7 @@ class SecretLeakDetector:
         self._short = _Index("I", width=4, stride=2)
 
     def add(self, connection: str, parts: SecretParts) -> None:
-        """The host is given these."""
+        """Track the secrets of a connection that is sent to the host."""
         for part in parts:
             if self._connections.pop(part, None) is None:
                 self._chars += len(part[1])
@@ -47,11 +48,11 @@ class SecretLeakDetector:
             self._index_of(oldest).remove(oldest)
 
     def long_in(self, packed: bytes, own: SecretParts) -> SecretParts:
-        """But for `own`, which were added."""
+        """Return the long secrets found in `packed`, except for `own`, which must have been added."""
         return self._long.found_in(packed, own) if len(self._connections) > len(own) else ()
 
     def short_in(self, packed: bytes, own: SecretParts, may_use: Callable[[str], bool]) -> SecretParts:
-        """The same of the connections with such names."""
+        """Return the short secrets found in `packed`, except for `own`, whose connection passes `may_use`."""
         found = self._short.found_in(packed, own) if len(self._connections) > len(own) else ()
         return tuple(part for part in found if may_use(self._connections[part]))
 
@@ -60,7 +61,10 @@ class SecretLeakDetector:
 
 
 class _Index:
-    """Wherever a form stands, one of its last `stride` words of `width` bytes begins at a multiple of `stride`."""
+    """Finds encoded secrets by looking up aligned words of `width` bytes.
+
+    Wherever a secret occurs, one of its last `stride` words starts at a multiple of `stride`.
+    """
 
     def __init__(self, code: Literal["Q", "I"], *, width: int, stride: int) -> None:
         self._code: Final = code

@@ -1,4 +1,4 @@
-"""The hosts of one node, and what features ask of them. Without a host nothing runs here, not even a timer."""
+"""Manages the package hosts of one node. While there are no hosts, nothing runs here, not even a timer."""
 
 from __future__ import annotations
 
@@ -37,16 +37,16 @@ from node.worker.settings import WorkerSettings
 from thaiyyal.contract.invocation import partition_chars_max
 
 readings_max: Final = 32
-"""Triggers, or partitions of them, in one host. Three quarters of a node's hosts may read triggers."""
+"""The maximum triggers or partitions per host. At most three quarters of a node's hosts read triggers."""
 silent_s_max: Final = 60.0
-"""A host that reads triggers and answers nothing for so long is ended."""
+"""The time after which an unresponsive host that reads triggers is killed."""
 CHECK_INTERVAL_S: Final = 1.0
 CONNECTION_TEST_STEP: Final = "test"
-"""To the rules, the test of a connection is a step of this name in a workflow that was sent along."""
+"""Policies see a connection test as a step with this name in an inline workflow."""
 
 
 class VaultFollower(Protocol):
-    """A node.cluster.vault_rows.VaultRows."""
+    """Brings this node's copy of a tenant's vault up to date. Implemented by `VaultRows`."""
 
     def is_behind(self, tenant: str) -> bool: ...
 
@@ -54,11 +54,12 @@ class VaultFollower(Protocol):
 
 
 class HostManager:
-    """Coroutines raise HostFailed, or another ThaiyyalError."""
+    """Starts, shares and stops package hosts. Coroutines raise `HostFailed` or another `ThaiyyalError`."""
 
     packages: PackageProvider
     connections: ConnectionProvider
-    get_sandbox: Callable[[], SandboxBuilder]  # of the pool; raises OSError where there is none
+    # Set by the pool. Raises `OSError` if sandboxes are unavailable.
+    get_sandbox: Callable[[], SandboxBuilder]
 
     def __init__(self, settings: WorkerSettings, access_broker: AccessBroker, vault: VaultFollower) -> None:
         self.settings = settings
@@ -66,7 +67,7 @@ class HostManager:
         self.on_forgotten: Callable[[str], None] = lambda pin: None
         self.started = 0
         self._vault = vault
-        self._all: list[PackageHost] = []  # in the order in which they were wanted
+        self._all: list[PackageHost] = []  # in order of request
         self._serving: dict[HostKey, PackageHost] = {}
         self._describe_groups = itertools.count(-1, -1)
         self._timer: asyncio.Handle | None = None
@@ -74,21 +75,21 @@ class HostManager:
         self._is_closed = False
 
     def use_packages(self, packages: PackageProvider) -> None:
-        """Before the first host is wanted."""
+        """Set the package provider. Call before the first host is requested."""
         self.packages = packages
 
     def use_connections(self, connections: ConnectionProvider) -> None:
-        """The same."""
+        """Set the connection provider. Call before the first host is requested."""
         self.connections = connections
 
     def pids(self) -> list[int]:
-        """Of those that run."""
+        """Return the process IDs of the running hosts."""
         return [each.process.pid for each in self._all if each.process is not None and each.error is None]
 
     # ---- for features
 
     async def describe(self, folder: Path, name: str, version: str) -> PackageDescription:
-        """Try what is unpacked there in a host of its own."""
+        """Load the package in `folder` in a temporary host, and return its description."""
         host = self.host_for(HostKey(f"{name}=={version}", "", None, next(self._describe_groups)), folder)
         host.is_leaving = True
         description = await HostOperation(host, None, None, "describe").result(dict[str, Any])
@@ -100,7 +101,7 @@ class HostManager:
             raise HostFailed(f"what {name} says of itself cannot be read: {error}", retryable=False) from None
 
     async def test(self, pin: str, connection: DecryptedConnection) -> str:
-        """Open it anew, and say what its `test` says."""
+        """Open the connection afresh, run its `test`, and return the resulting message."""
         await self._catch_up(connection.tenant)
         session = _standalone_session(connection.tenant, "", CONNECTION_TEST_STEP)
         operation = HostOperation(
@@ -109,7 +110,7 @@ class HostManager:
         return operation.output_filter.text(await operation.result(str))
 
     async def partitions(self, source: PackageTrigger) -> list[str]:
-        """`[""]` of a trigger that has none."""
+        """Return the trigger's partition names, or `[""]` if it is not partitioned."""
         if not (await self.packages.described(source.pin)).triggers[source.trigger].has_partitions:
             return [""]
         session = _standalone_session(source.tenant, source.workflow, source.trigger)
@@ -128,7 +129,7 @@ class HostManager:
     async def read(
         self, source: PackageTrigger, options: TriggerReadOptions
     ) -> AsyncIterator[TriggerEventStream]:
-        """It fails with `connection_changed` when its connection does, or the rules about it."""
+        """Read a trigger's events. Fails with `connection_changed` if its connection or policies change."""
         session = _standalone_session(source.tenant, source.workflow, source.trigger)
         key, opened = await self._resolve_source(source, session)
         reading = HostTriggerReader(self._reader_for(key), session, opened, source, options)
@@ -153,12 +154,12 @@ class HostManager:
             await reading.close()
 
     async def forget(self, pin: str) -> None:
-        """Returns when its hosts are gone."""
+        """Stop the hosts of a removed package, and wait until they have exited."""
         self.on_forgotten(pin)
         await self._end([each for each in self._all if each.key.pin == pin and each.key.group >= 0])
 
     async def close(self) -> None:
-        """The same for all, and for good. Idempotent."""
+        """Stop all hosts permanently, and wait until they have exited. Idempotent."""
         self._is_closed = True
         await self._end(list(self._all))
 
@@ -176,10 +177,10 @@ class HostManager:
             session, name, described.connection
         ) if name else None
 
-    # ---- who needs which
+    # ---- choosing a host
 
     def key_for(self, pin: str, session: AccessSession) -> HostKey:
-        """By the rules as they are. Raises HostFailed."""
+        """Return the key of the host that the step needs under the current policies. Raises `HostFailed`."""
         policy = sandbox_policy_for(self.access_broker, session.tenant)
         if policy is None:
             return HostKey(pin, session.tenant, None)
@@ -192,7 +193,7 @@ class HostManager:
         return HostKey(pin, session.tenant, rights)
 
     def authorized_connection(self, session: AccessSession, name: str, type_name: str) -> DecryptedConnection:
-        """If it is of that type, and the rules let the step use it. Raises ThaiyyalError."""
+        """Return the connection if it has this type and the step may use it. Raises `ThaiyyalError`."""
         self.access_broker.check(session, session.kind.step_id, "use", name)
         found = self.connections.opened(session.tenant, name)
         if found.type != type_name:
@@ -201,7 +202,7 @@ class HostManager:
         return found
 
     def host_for(self, key: HostKey, folder: Path | None = None) -> PackageHost:
-        """To be leased in this turn of the loop. Raises HostFailed."""
+        """Find or create a host, which must be leased in this loop iteration. Raises `HostFailed`."""
         host = self._serving.get(key)
         if host is not None and not host.is_leaving:
             return host
@@ -213,7 +214,10 @@ class HostManager:
         return host
 
     def _reader_for(self, key: HostKey) -> PackageHost:
-        """Triggers have hosts of their own: they never make room, and no step that hangs ends them."""
+        """Return a host for reading a trigger.
+
+        Triggers have separate hosts, which are never evicted and cannot be killed because of a hanging step.
+        """
         most = max(self.settings.hosts_max * 3 // 4, 1)
         readers = {
             each.group: host
@@ -238,10 +242,10 @@ class HostManager:
             host.fail_start(str(error), "package_missing")
         self.schedule_reconcile()
 
-    # ---- places
+    # ---- slots
 
     def schedule_reconcile(self) -> None:
-        """Something has changed."""
+        """Schedule a check of which hosts to start or stop. Call after any change."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer = asyncio.get_running_loop().call_soon(self._reconcile)
@@ -313,7 +317,7 @@ def _slot_of(host: PackageHost) -> HostSlot:
 
 
 def _standalone_session(tenant: str, workflow: str, step: str) -> AccessSession:
-    """For what comes to the door as a step does, and is of no execution."""
+    """Create an access session for work that acts like a step but belongs to no execution."""
     task = Task("", 0, (), 1, b"", {}, None, None, None, None, "", None)
     kind = SegmentKind(True, step, step, 1, 2, python_steps=(step,))
     return AccessSession(TaskFrame(task, "read", tenant, workflow), ("", 0, (), 1), kind)

@@ -1,4 +1,4 @@
-"""What the node itself asks of a host: something with one answer, or the events of a trigger."""
+"""The node's own requests to a package host: single operations, and the event streams of triggers."""
 
 from __future__ import annotations
 
@@ -25,12 +25,13 @@ from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.host import wire
 
 answer_s_max: Final = 90.0
-"""For a host to test a connection, name partitions or acknowledge messages, with its start."""
-_CLOSING_S: Final = 30.0  # for a trigger to close, before all others of its host end with it
+"""The time limit for testing a connection, listing partitions or acknowledging, including host startup."""
+# Time for a trigger to close. After that, its host is killed along with its other triggers.
+_CLOSING_S: Final = 30.0
 
 
 class HostOperation(HostLease):
-    """It begins as soon as its host is ready."""
+    """A request from the node to a host, which is sent as soon as the host is ready."""
 
     def __init__(
         self,
@@ -52,7 +53,7 @@ class HostOperation(HostLease):
             self.on_ready()
 
     async def result(self, kind: Any) -> Any:
-        """Of this type. Raises HostFailed."""
+        """Wait for the response, and convert it to the type `kind`. Raises `HostFailed`."""
         try:
             async with asyncio.timeout(answer_s_max):
                 await self._ended.wait()
@@ -72,7 +73,7 @@ class HostOperation(HostLease):
             self.abandon()
 
     def abandon(self) -> None:
-        """Nobody waits for it any more."""
+        """Cancel or release the operation, because nobody waits for it any more."""
         if self.is_running:
             self.stop(_CLOSING_S)
         else:
@@ -99,7 +100,7 @@ class HostOperation(HostLease):
 
 
 class HostTriggerReader(HostOperation):
-    """See `terms.Reading`."""
+    """Implements `TriggerEventStream` for a trigger that runs in a host."""
 
     def __init__(
         self,
@@ -142,12 +143,12 @@ class HostTriggerReader(HostOperation):
             raise self._error or HostFailed(error.message, code=error.code) from None
 
     def fail(self, error: HostFailed) -> None:
-        """Nothing more is taken in. What has come can still be acknowledged."""
+        """Stop accepting events. Those already received can still be acknowledged."""
         self._error = self._error or error
         self._changed.set()
 
     async def close(self) -> None:
-        """Waits a moment for the trigger to let go of its server."""
+        """Stop the trigger, and wait briefly for it to disconnect from its server."""
         self.abandon()
         try:
             async with asyncio.timeout(self.host.owner.settings.host_stop_grace_s):
@@ -183,7 +184,7 @@ class HostTriggerReader(HostOperation):
         except StepFailed as error:
             value, problem = None, str(error)
         redactor = self.output_filter.redactor_for(body)
-        if redactor.may_be_in(body) or b"\\\\" in body:  # what a text has escaped is escaped twice here
+        if redactor.may_be_in(body) or b"\\\\" in body:  # Escapes inside a string are escaped twice here.
             self.output_filter.check_storable("a position", position or "", self._fields)
             if id and redactor.text(id) != id:
                 id = sha256(id.encode()).hexdigest()

@@ -1,4 +1,4 @@
-"""What a host has said to one user, as it may be shown and stored."""
+"""Removes secrets from the output of a package host, so that it can be shown and stored."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.host import wire
 
 TEXT_CHARS_MAX: Final = 2000
-_DISTINCTIVE_CHARS_MIN: Final = 10  # a shorter password may be an offset, or part of a name, by chance
+_DISTINCTIVE_CHARS_MIN: Final = 10  # A shorter password may match an offset or part of a name by chance.
 _EMPTY_REDACTOR: Final = Redactor(())
 
 
 @dataclass(slots=True)
 class HostOutputFilter:
-    """`handle`: the user's connection."""
+    """Filters a host's output for one caller. `handle` is that caller's connection."""
 
     leak_detector: SecretLeakDetector
     access_broker: AccessBroker
@@ -33,11 +33,11 @@ class HostOutputFilter:
     access_session: AccessSession | None
 
     def redactor_for(self, packed: bytes) -> Redactor:
-        """For the values in this."""
+        """Return a redactor for the caller's own secrets and any long foreign secrets in `packed`."""
         return self._redactor_with(self.leak_detector.long_in(packed, self._own))
 
     def text(self, text: str) -> str:
-        """For people: without secrets, and short."""
+        """Return the text redacted and truncated, for display."""
         packed = pack(text)
         return _truncate(
             self._redactor_with(self.leak_detector.long_in(packed, self._own) + self._short_in(packed)).text(
@@ -46,14 +46,17 @@ class HostOutputFilter:
         )
 
     def decode_failure(self, body: bytes) -> HostFailed:
-        """Raises ValueError for what is no Failure."""
+        """Decode and redact a failure. Raises `ValueError` if the body is not a `wire.Failure`."""
         failure, redactor = msgspec.convert(unpack(body), wire.Failure), self.redactor_for(body)
         code, field = (_truncate(redactor.text(text)) for text in (failure.code, failure.field))
         return HostFailed(self.text(failure.message), code=code, field=field, retryable=failure.retryable)
 
     def for_runner(self, kind: int, body: bytes) -> bytes:
-        """An error or a line without short strays: a runner that knew them would take them out of the result too.
-        Raises ValueError for what is neither."""
+        """Redact the short secrets of other connections from an error or log line, before a runner gets it.
+
+        A runner that knew these secrets would also redact them from the result. Raises `ValueError` if the body is
+        neither an error nor a log line.
+        """
         if not (short := self._short_in(body)):
             return body
         redactor = self._redactor_with(self.leak_detector.long_in(body, self._own) + short)
@@ -64,7 +67,7 @@ class HostOutputFilter:
         return pack([what, stream, redactor.text(text), redactor.fields(fields)])
 
     def check_storable(self, what: str, text: str, fields: Mapping[str, Any]) -> None:
-        """Of a text that is stored and shown as it is, by a trigger with these fields. Raises HostFailed."""
+        """Raise `HostFailed` if a text that is stored verbatim contains a secret. `fields` are the trigger's."""
         found = [name for name, _ in self.leak_detector.long_in(pack(text), self._own)]
         if self.handle is not None:
             opened = self.handle.opened
@@ -103,7 +106,7 @@ class HostOutputFilter:
 
 
 def _is_coincidence(secret: str, form: str, text: str, public: object) -> bool:
-    """It names the table too, an offset has come to it, or it is a piece of a longer word."""
+    """Return whether the match is probably accidental: a public field, an offset, or part of a word."""
     if secret in json.dumps(public, ensure_ascii=False):
         return True
     if len(secret) >= _DISTINCTIVE_CHARS_MIN:

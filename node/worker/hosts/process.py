@@ -1,4 +1,4 @@
-"""The process of one host: how it is started, with or without a wall, and the frames to and from it."""
+"""Starts the process of a package host, optionally in a sandbox, and exchanges frames with it."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ _NODE_PYTHON_VARIABLES: Final = ("PYTHONPATH", "VIRTUAL_ENV", "THAIYYAL_PACKAGES
 
 
 class HostEvents(Protocol):
-    """What the process tells its owner."""
+    """The callbacks through which a `HostProcess` notifies its owner."""
 
     def on_frame(self, kind: int, number: int, body: bytes) -> None:
-        """Raises ValueError for what is no message."""
+        """Handle a frame. Raises `ValueError` if the frame is invalid."""
 
     def on_output(self, stream: str, text: str) -> None: ...
 
@@ -38,7 +38,7 @@ class HostEvents(Protocol):
 
 
 class HostProcess(ChildProcess):
-    """`hatch`: by which one behind a wall hands out its sockets."""
+    """The process of one package host. A sandboxed one passes its sockets to the node over `handoff`."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class HostProcess(ChildProcess):
         events: HostEvents,
         sandboxed: tuple[SandboxBuilder, StepPermissions] | None,
     ) -> None:
-        """Starts it. Raises OSError."""
+        """Start the process. Raises `OSError`."""
         self._events = events
         self._received = bytearray()
         self._outgoing = bytearray()
@@ -89,7 +89,7 @@ class HostProcess(ChildProcess):
             unless_started.pop_all()
 
     def send_frame(self, kind: int, number: int, body: bytes = b"") -> None:
-        """With all else of this turn of the loop."""
+        """Queue a frame. All frames of one loop iteration are sent together."""
         if not self._outgoing:
             self._loop.call_soon(self._flush)
         self._outgoing += wire.HEAD.pack(len(body), kind, number)

@@ -1,5 +1,7 @@
-"""Inside a runner: the step of a package, which its host runs. Its values, lines and questions pass here, so that they
-are opened, sealed and rid of secrets as those of any step. All but `receive` runs on the io thread.
+"""Forwards package steps from a runner to their package host.
+
+Their values, log lines and requests pass through the runner, so that they are decrypted, encrypted and redacted like
+those of any other step. Everything except `receive` runs on the I/O thread.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ _CERTIFICATE_FIELDS: Final = ("spiffe_id", "certificate_pem", "key_pem", "author
 
 
 class PackageCalls:
-    """Those of one runner that are under way."""
+    """Tracks the pending package calls of one runner."""
 
     def __init__(self, outbox: RunnerOutbox) -> None:
         self._outbox = outbox
@@ -41,7 +43,7 @@ class PackageCalls:
         self._request_tasks: set[asyncio.Task[None]] = set()
 
     async def __call__(self, step: Step, inputs: Sequence[Value]) -> Value:
-        """See `Services.call_package`. When it is cancelled, the node sees to the host."""
+        """Implement `Services.call_package`. On cancellation, the node stops the call in the host."""
         attempt = current_attempt.get()
         assert isinstance(attempt, RunningAttempt)
         attempt.step, ticket = step.id, attempt.ticket
@@ -68,9 +70,8 @@ class PackageCalls:
                     context.meter(meter, amount)
             return from_result(result, f"step type {name}")
         if kind == wire.LATE:
-            raise StepFailed(
-                "the task is lost", code="internal"
-            )  # the node knows why, and says so in our place
+            # The node knows the reason, and replaces this outcome.
+            raise StepFailed("the task is lost", code="internal")
         failure = msgspec.convert(unpack(body), wire.Failure)
         in_doubt = failure.code in failed_requests or hides_possible_write(
             name, failure.code, failure.message
@@ -85,7 +86,7 @@ class PackageCalls:
         )
 
     def receive(self, message: ToCalls) -> None:
-        """From the reader thread."""
+        """Pass frames from hosts to the I/O thread. Called by the reader thread."""
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._on_frames, message.frames)
 
@@ -124,11 +125,10 @@ class PackageCalls:
                 try:
                     for name, amount in amounts.items():
                         context.meter(name, amount)
-                except (
-                    UserStepFailed
-                ) as error:  # the host knows nothing of the steps before it in the attempt
+                # The host does not know what earlier steps of the attempt have metered.
+                except UserStepFailed as error:
                     raise StepFailed(error.message, code=error.code, retryable=False) from None
-            case ["hide", *leaked]:  # of the node: see strays.py
+            case ["hide", *leaked]:  # sent by the node; see leak_detector.py
                 for name, text in leaked:
                     attempt.hide(name, text)
             case ["connects", str(host)]:

@@ -1,9 +1,10 @@
-"""Tasks whose last step is a package's, on their way through a pool.
+"""Moves tasks whose last step comes from a package through the pool.
 
     plan known ──► its host is ready ──► backlog ──► runner ──► CALL ──► host ──► runner ──► outcome
 
-A task waits for its host before it gets a runner, and its time has not begun then. It has no outcome before its call
-has ended, so a write that is given up has been stopped. A host that dies loses its calls as a runner loses its tasks.
+A task waits for its host before it gets a runner, and that wait does not count against its time limit. Its outcome is
+reported only after its call has ended, so an abandoned write has really stopped by then. A host that dies loses its
+calls in the same way that a runner loses its tasks.
 """
 
 from __future__ import annotations
@@ -30,11 +31,15 @@ from thaiyyal.contract.serialization import pack
 from thaiyyal.host import wire
 
 _YES: Final = AuthorizationDecision("yes")
-_UNREAD_BYTES_MAX: Final = 512 * 1024 * 1024  # by a runner; then what a host says beside results is too much
+# If a runner has this much unread data, further host messages other than results are an error.
+_UNREAD_BYTES_MAX: Final = 512 * 1024 * 1024
 
 
 class HostedTask(HostLease):
-    """`outcome`: what the task ends with, whatever its runner says; or what that has said while the call ran."""
+    """A task's lease on its package host.
+
+    `outcome` either overrides the runner's result, or stores a result that arrived while the call was still running.
+    """
 
     __slots__ = ("_dispatch", "_has_called", "_is_outcome_deferred", "_tasks", "is_waiting", "outcome")
 
@@ -49,7 +54,7 @@ class HostedTask(HostLease):
         self.outcome: TaskOutcome | None = None
 
     def call(self, body: bytes, start_by: float, *, is_allowed: bool) -> None:
-        """Its runner has come to the step. `is_allowed`: this is still its host, by the rules."""
+        """Forward the runner's call to the host. `is_allowed` says whether the policies still permit this host."""
         dispatch, host = self._dispatch, self.host
         if self._has_called or dispatch.stop is not None:
             return
@@ -74,7 +79,10 @@ class HostedTask(HostLease):
             self.host.process.send_frame(wire.CANCELLING, self.number)
 
     def resolve_outcome(self, outcome: TaskOutcome) -> TaskOutcome | None:
-        """The pool has this for the task. What it is to deliver; None: it is told again when the call has ended."""
+        """Return the outcome to deliver, or None if the call is still running.
+
+        In that case the call is stopped, and `finish` is called again when it has ended.
+        """
         if self.is_running:
             dispatch = self._dispatch
             self.outcome, self._is_outcome_deferred = outcome, True
@@ -97,7 +105,7 @@ class HostedTask(HostLease):
             and dispatch.stop is not None
             and kind != wire.RESULT
         ):
-            return  # its runner has been told to stop, and says so
+            return  # The runner was asked to stop, and reports that itself.
         if self._is_outcome_deferred:
             if self.outcome is not None and not self.is_running:
                 self._tasks.finish(dispatch, self.outcome)
@@ -118,7 +126,7 @@ class HostedTask(HostLease):
             self._forward_to_runner(kind, body)
 
     def _forward_to_runner(self, kind: int, body: bytes) -> None:
-        """Its runner knows only the secrets of its own connection."""
+        """Forward a frame, and handle leaked secrets, because the runner knows only its own connection's."""
         if leaked := self.host.leak_detector.long_in(body, () if self.handle is None else self.handle.hidden):
             self._tasks.to_runner(self._dispatch, wire.SAY, pack(["hide", *leaked]))
         if kind == wire.FAILED or (kind == wire.SAY and body.startswith(b'["log"')):
@@ -151,7 +159,7 @@ class HostedTask(HostLease):
 
 
 class HostedTasks:
-    """Of one pool. `again` takes tasks that have waited; `finish` gives one its outcome."""
+    """Connects one pool's tasks to their hosts. `requeue` resumes waiting tasks, and `finish` ends one."""
 
     def __init__(
         self,
@@ -168,7 +176,7 @@ class HostedTasks:
         self._unsent: dict[RunnerProcess, list[tuple[int, int, bytes]]] = {}
 
     def defer_if_needed(self, dispatch: Dispatch) -> bool:
-        """False: its host is ready. Else it waits for that, or has its outcome."""
+        """Lease a host for the task. Return False if it is ready, and True if the task waits or has failed."""
         session, hosts = dispatch.access_session, self.hosts
         assert session is not None
         assert session.kind.hosted is not None
@@ -183,7 +191,7 @@ class HostedTasks:
         return not host.is_ready
 
     def forward_to_hosts(self, runner: RunnerSlot, message: FromCalls) -> None:
-        """What a runner has for the hosts of its tasks."""
+        """Forward a runner's frames to the hosts of its tasks."""
         assert runner.process is not None
         start_by = self._may_write_until()
         has_secrets = runner.process.has_secrets or bool(runner.process.keys)
@@ -194,7 +202,7 @@ class HostedTasks:
                 continue
             task.host.has_secrets |= has_secrets
             if kind == wire.CALL:
-                key = task.host.key  # behind a wall new rules hold by themselves
+                key = task.host.key  # In a sandbox, the egress proxy enforces new policies.
                 is_allowed = key.rights is not None or not self.hosts.access_broker.has_egress_policy(
                     key.tenant
                 )
@@ -203,7 +211,7 @@ class HostedTasks:
                 task.host.process.send_frame(wire.ANSWER, task.number, body)
 
     def to_runner(self, dispatch: Dispatch, kind: int, body: bytes) -> None:
-        """With all else of this turn of the loop. Raises ValueError for a host that says too much."""
+        """Queue a frame for this loop iteration's batch. Raises `ValueError` if the host floods the runner."""
         process = None if dispatch.runner is None else dispatch.runner.process
         if process is None:
             return

@@ -1,19 +1,19 @@
-"""The HTTP client that workers lend to steps: aiohttp, fenced by the address rules of `workflow.steps.url_rules`.
+"""The HTTP client for steps: aiohttp, restricted by the address rules of `node.language.steps.url_rules`.
 
-How a request cannot get where it must not:
-- the URL is checked as it stands and as aiohttp will read its host, at every redirect again;
-- names are resolved here, every address is checked, and one bad address refuses the name;
-- the socket is made only for an address that passes, so a name that changes its mind gains nothing;
-- connections are pooled per set of rules: a request never rides on a connection that laxer rules opened;
-- where a tenant has rules about connections, its door is asked before each hop (`Admit`), and the request goes only to
-  an address that the door has named, on a new connection or one of the pool.
+These measures keep a request from reaching a forbidden address:
+- The URL is checked both as written and as aiohttp will parse its host, and again at every redirect.
+- Host names are resolved here. If any of a name's addresses is forbidden, the name is refused.
+- A socket is created only for an allowed address, so DNS rebinding has no effect.
+- Connections are pooled per set of rules, so a request never reuses one that was opened under laxer rules.
+- If the tenant has an egress policy, the access broker is consulted before each hop (`EgressCheck`). The request goes
+  only to an address that the broker returned, whether the connection is new or pooled.
 
-Path and query go out as they were written, since a signature may cover them: `workflow.steps.uris`.
-Behind a proxy, which connects by itself, the address that is asked for is checked as far as it can be told here.
-Behind a wall all names lead to the door, which checks the addresses and takes the proxy itself.
+The path and query are sent as written, because a signature may cover them (`node.language.steps.uris`). An HTTP proxy
+makes its own connections, so the target address is checked only as far as it can be determined here. In a sandbox, all
+names resolve to the egress proxy, which checks the addresses and applies the HTTP proxy.
 
-No cookies, no `.netrc`; what may write is sent once. Error texts follow the original's
-where they are its own.
+Cookies and `.netrc` are not used. A request that may write is sent only once. Error messages match those that the
+original implementation defines.
 """
 
 from __future__ import annotations
@@ -54,37 +54,39 @@ from node.worker.http_steps.content_codings import ContentDecoder
 from node.worker.http_steps.proxies import NO_PROXIES, Proxies, basic_auth_header
 
 connections_max: Final = 100  # open connections per set of rules; further requests wait for one
-connections_per_host_max: Final = 100  # as the original's client
+connections_per_host_max: Final = 100  # as in the original implementation
 idle_s: Final = 90.0
-header_bytes_max: Final = 64 * 1024  # one header line of an answer
-headers_max: Final = 1024  # header lines of an answer; browsers take more than any server sends
+header_bytes_max: Final = 64 * 1024  # per header line of a response
+headers_max: Final = 1024  # Header lines per response. Browsers also accept more than any server sends.
 
 _REDIRECTS: Final = frozenset((301, 302, 303, 307, 308))
 _BECOMES_GET: Final = {301: ("POST",), 302: ("POST",), 303: ("POST", "PUT", "PATCH", "DELETE", "OPTIONS")}
-"""What GET follows behind a redirect (RFC 9110, section 15.4); all else goes there as it is, with its body."""
+"""The methods that become GET after a redirect (RFC 9110, section 15.4). Others keep their body."""
 _CROSS_ORIGIN_HEADERS: Final = frozenset(
     ("accept", "accept-language", "content-type", "idempotency-key", "traceparent", "tracestate")
 )
-"""What goes along to another host by a redirect; any other header may hold a secret meant for the first."""
+"""The headers that follow a redirect to another host. Any other may hold a secret for the first host."""
 _FRAMING_HEADERS: Final = frozenset(("content-length", "transfer-encoding", "trailer", "expect"))
-"""What aiohttp says of the body itself: a wrong length would cut it off, or take bytes of the next request."""
+"""The headers that only aiohttp may set. A wrong length would cut the body or consume the next request."""
 _HEADERS: Final = {"User-Agent": "thaiyyal-node", "Accept-Encoding": "gzip"}
 _PROXY_ADDRESS_RULES: Final = Settings(
     allow_localhost=True, allow_private_ips=True, allow_link_local=True, allow_cloud_metadata=True
 )
-"""The operator has named it, wherever it is; so too the door."""
+"""Rules that allow any address, because the operator's HTTP proxy and the egress proxy are trusted."""
 _PLAIN_HOST: Final = re.compile(r"(?:[A-Za-z0-9._~-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]*)?")
-"""Host and port that may stand in a header as they are; aiohttp writes the others."""
+"""Matches a host and port that can be used verbatim as the Host header. aiohttp encodes the others."""
 _READ_BYTES: Final = 64 * 1024
 
 EgressCheck = Callable[[str, str, int], Awaitable[list[str] | None]]
-"""(scheme, host, port) -> the addresses at which it may be reached; None: any that the settings allow. Raises
-HttpFailed, UrlRefused, and OSError for a host that is not found."""
+"""A function (scheme, host, port) that returns the IP addresses that a request may connect to.
+
+None means any address that the settings allow. Raises `HttpFailed`, `UrlRefused`, or `OSError` for an unknown host.
+"""
 
 
 @dataclass(slots=True)
 class _Admitted:
-    """The addresses of the present hop, and whether a connection was made for it."""
+    """The allowed addresses of the current hop, and whether a new connection was opened for it."""
 
     addresses: list[str]
     was_dialed: bool = False
@@ -95,7 +97,7 @@ _current_exchange: Final[ContextVar[_Exchange]] = ContextVar("current_exchange")
 
 
 class _Rules(NamedTuple):
-    """What decides whether an address may be reached; the key of a pool."""
+    """The settings that decide whether an address is allowed. Used as the key of a connection pool."""
 
     allow_localhost: bool
     allow_private_ips: bool
@@ -114,9 +116,9 @@ async def _lookup_in_sandbox(host: str, port: int) -> list[str]:
 
 
 class AiohttpClient:
-    """Makes the requests of http steps; see HttpClient. Owns its connections: close() ends them.
+    """Implements `HttpClient` for `http` steps. Call `close` to release its connections.
 
-    Belongs to the event loop of its first request.
+    The client is bound to the event loop of its first request.
     """
 
     def __init__(
@@ -135,7 +137,7 @@ class AiohttpClient:
         self._closed = False
 
     async def __call__(self, request: HttpRequest, admit: EgressCheck | None = None) -> HttpResponse:
-        """Make the request, follow its redirects, read its body. Raises HttpFailed when there is no answer."""
+        """Send the request, follow redirects, and read the body. Raises `HttpFailed` if there is no response."""
         exchange = _Exchange(request)
         token = _current_exchange.set(exchange)
         try:
@@ -158,7 +160,7 @@ class AiohttpClient:
             _current_exchange.reset(token)
 
     async def close(self) -> None:
-        """Ends all connections. Requests under way fail; later ones are refused."""
+        """Close all connections. Running requests fail, and later ones are refused."""
         self._closed = True
         sessions, self._sessions = list(self._sessions.values()), {}
         for session in sessions:
@@ -205,7 +207,8 @@ class AiohttpClient:
             limit=connections_max,
             limit_per_host=connections_per_host_max,
             keepalive_timeout=None if self._is_sandboxed else idle_s,
-            force_close=self._is_sandboxed,  # there a connection ends with its attempt, under any other that has it
+            # In a sandbox, a connection is closed when its attempt ends, even if another attempt is using it.
+            force_close=self._is_sandboxed,
             use_dns_cache=False,
             resolver=_CheckedResolver(rules, self._lookup),
             socket_factory=lambda info: _checked_socket(info, rules),
@@ -216,7 +219,8 @@ class AiohttpClient:
             cookie_jar=aiohttp.DummyCookieJar(),
             headers=_HEADERS,
             skip_auto_headers=("Accept", "Content-Type"),
-            timeout=aiohttp.ClientTimeout(),  # the deadline covers redirects and body, so it is not aiohttp's
+            # Our own deadline applies instead, because it must cover redirects and the body.
+            timeout=aiohttp.ClientTimeout(),
             trust_env=False,
             auto_decompress=False,
             max_headers=headers_max,
@@ -226,7 +230,7 @@ class AiohttpClient:
 
 
 def _proxy_arguments(proxy: str) -> dict[str, Any]:
-    """Further arguments of a request."""
+    """Return the aiohttp arguments that send a request through `proxy`."""
     if not proxy:
         return {}
     url = URL(proxy)
@@ -237,7 +241,7 @@ def _proxy_arguments(proxy: str) -> dict[str, Any]:
 
 
 class _Exchange:
-    """Where one request stands: its next hop, and how its failures are worded."""
+    """Tracks one request across its redirects, and formats its error messages."""
 
     def __init__(self, request: HttpRequest) -> None:
         self.request = request
@@ -245,7 +249,8 @@ class _Exchange:
         self.headers: dict[str, str] = dict(request.headers)
         self.body = request.body
         self.url = request.url
-        self._shown_url = request.url  # for error texts: a redirect's as the server wrote it
+        # For error messages. After a redirect, this is the location as the server wrote it.
+        self._shown_url = request.url
         self._origin: tuple[str, str | None, int | None] | None = None  # scheme, host, port
         self.redirects = 0
         self.has_connected = (
@@ -257,13 +262,13 @@ class _Exchange:
         """The URL of the next hop, without the credentials in it. Raises UrlRefused."""
         check_url(self.url, self.request.settings)
         parts = uris.split(self.url)
-        # without the user: yarl's errors repeat what they are about
+        # Strip the credentials, because yarl's errors include their input.
         _, _, host = (parts.authority or "").rpartition("@")
         try:
             origin = URL(f"{parts.scheme}://{host}/")
         except ValueError as error:
             raise UrlRefused(f"invalid URL: {error}") from None
-        # aiohttp connects to what it reads there, which Unicode rules may have made another host
+        # Check the host that aiohttp will connect to, which Unicode normalization may have changed.
         check_url(f"{origin.scheme}://{_bracketed(origin.raw_host or '')}/", self.request.settings)
         origin_key = (origin.scheme, origin.raw_host, origin.port)
         if self._origin not in (None, origin_key):
@@ -271,11 +276,11 @@ class _Exchange:
                 name: value for name, value in self.headers.items() if name.lower() in _CROSS_ORIGIN_HEADERS
             }
         self._origin = origin_key
-        # all as one path: a query that is empty would lose its `?`
+        # Pass the whole target as the path, because an empty query would otherwise lose its `?`.
         return origin.with_path(uris.request_target(self.url, strict=self.request.strict), encoded=True)
 
     def sent_headers(self) -> dict[str, str]:
-        """With the host as the URL writes it, and the credentials that stand before it unless there are others."""
+        """Return the headers to send. Host and Authorization default to the values in the URL."""
         headers = {
             name: value for name, value in self.headers.items() if name.lower() not in _FRAMING_HEADERS
         }
@@ -289,7 +294,7 @@ class _Exchange:
         return headers
 
     def redirect(self, status: int, location: str) -> None:
-        """Turns to the URL of a redirect. Raises HttpFailed after too many."""
+        """Advance to the target of a redirect. Raises `HttpFailed` after too many redirects."""
         self.redirects += 1
         self._shown_url = location
         if self.redirects >= self.request.redirects_max:
@@ -303,7 +308,7 @@ class _Exchange:
             }
 
     def head_received(self) -> None:
-        """From here on a timeout concerns the body."""
+        """Record that the headers have arrived, so that later failures are attributed to the body."""
         self._has_head = True
 
     def timeout_text(self) -> str:
@@ -330,8 +335,11 @@ class _Exchange:
 async def _send_without_retry(
     request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
 ) -> aiohttp.ClientResponse:
-    """aiohttp sends PUT and DELETE again by itself when the connection breaks, but not after this error. The server may
-    have acted by then: whether a write goes again is for its policy to say."""
+    """Send a request, and prevent aiohttp from retrying it.
+
+    aiohttp resends PUT and DELETE when the connection breaks, but not after the error that is raised here. The server
+    may already have acted, so only the step's policy may decide to repeat a write.
+    """
     try:
         return await send(request)
     except aiohttp.ClientConnectorError:
@@ -373,12 +381,15 @@ def _header_map(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def _replace_invalid_utf8(value: str) -> str:
-    """Without bytes that are no UTF-8: they are halves of characters, which no value may hold."""
+    """Replace bytes that are not valid UTF-8. They decode to lone surrogates, which values must not contain."""
     return value if value.isascii() else value.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
 
 
 class _Connector(aiohttp.TCPConnector):
-    """Its pool knows names. A connection in it may be another tenant's, from when the name led elsewhere."""
+    """A connector that discards pooled connections to addresses that the current hop may not use.
+
+    The pool is keyed by host name. Another tenant may have opened a connection when the name resolved differently.
+    """
 
     async def connect(self, *arguments: Any, **named: Any) -> Connection:
         while True:
@@ -422,11 +433,11 @@ class _CheckedResolver(AbstractResolver):
         ]
 
     async def close(self) -> None:
-        """Holds nothing."""
+        """Do nothing, because the resolver has no resources."""
 
 
 def _checked_socket(info: Any, rules: Settings) -> socket.socket:
-    """A socket for an address that passes the rules: the last gate, for literal addresses too."""
+    """Create a socket if the address is allowed. This last check also covers literal IP addresses."""
     family, kind, protocol, _name, sockaddr = info
     try:
         check_address(str(sockaddr[0]), str(sockaddr[0]), rules)
@@ -440,7 +451,7 @@ def _bracketed(host: str) -> str:
 
 
 def _describe_failure(error: Exception) -> str:
-    """The cause in the words of the original's network library, where it has them."""
+    """Describe an error, in the words of the original implementation's network library where possible."""
     if isinstance(error, aiohttp.ClientHttpProxyError):
         return f"the proxy answered {error.status} {error.message[:200]}"
     if isinstance(error, aiohttp.ClientConnectorDNSError):

@@ -1,10 +1,10 @@
-"""Named clients of `http` steps: the file behind `start --http-clients`.
+"""Reads the file given to `start --http-clients`, which defines connections for `http` steps.
 
     {"billing": {"base_url": "https://billing.example.com/v1",
                  "headers": {"Authorization": {"env": "BILLING_TOKEN", "prefix": "Bearer "}, "X-Team": "shop"}}}
 
-A header is a text, which may hold `{{ secrets.NAME }}`, or taken from the node's environment when it starts. Runners
-get the values, and no step sees them.
+A header value is either a string, which may contain `{{ secrets.NAME }}`, or is read from the node's environment at
+startup. Runners receive the values, but steps do not see them.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ FILE_BYTES_MAX: Final = 1024 * 1024
 
 
 class HttpClientsFileInvalid(Exception):
-    """The file cannot be used; the text says where and why, and shows no value."""
+    """The file is invalid. The message says where and why, without revealing any value."""
 
 
 class _FromEnvironment(Struct, forbid_unknown_fields=True):
@@ -40,7 +40,7 @@ class _Client(Struct, forbid_unknown_fields=True):
 
 
 def read_named_clients(path: Path, environment: Mapping[str, str]) -> dict[str, NamedClient]:
-    """The clients of a file, secrets filled in. Raises ClientsInvalid."""
+    """Read the file and fill in its environment variables. Raises `HttpClientsFileInvalid`."""
     try:
         text = path.read_bytes()
     except OSError as error:

@@ -1,6 +1,6 @@
-"""Content codings of answers (RFC 9110, section 8.4): a packed body is unpacked piece by piece, up to a bound.
+"""Decompresses response bodies incrementally, up to a size limit (RFC 9110, section 8.4).
 
-aiohttp would do it, but takes a gzip stream that was cut off for a whole one, and half an answer for an answer.
+aiohttp's own decompression is not used, because it accepts a truncated gzip stream as a complete response.
 """
 
 from __future__ import annotations
@@ -11,7 +11,10 @@ from typing import Final
 
 _COMPRESSED: Final = frozenset(("gzip", "x-gzip", "deflate"))
 _UNSUPPORTED: Final = frozenset(("br", "zstd", "dcb", "dcz", "compress", "x-compress"))
-"""Never asked for. Other words there say nothing about the bytes: servers write `utf-8`, `none` or `aws-chunked`."""
+"""Codings that the client never requests and cannot decode.
+
+Unknown values are ignored, because servers also send `utf-8`, `none` or `aws-chunked` for plain bodies.
+"""
 
 _GZIP_FIRST_BYTE: Final = 0x1F
 
@@ -21,7 +24,7 @@ class BodyUnreadable(ValueError):
 
 
 class ContentDecoder:
-    """Takes the body of an answer as it comes, and gives its content."""
+    """Decodes a response body chunk by chunk."""
 
     def __init__(self, content_encoding: str) -> None:
         codings = [coding for coding in re.split(r"[,\s]+", content_encoding.lower()) if coding]
@@ -34,7 +37,7 @@ class ContentDecoder:
         self._has_started = self._is_over = False
 
     def feed(self, data: bytes, bytes_left: int) -> bytes:
-        """The content of the next piece: all of it, or more than `room` bytes. Raises BodyUnreadable."""
+        """Decode a chunk, stopping once the output exceeds `bytes_left`. Raises `BodyUnreadable`."""
         if self._unreadable:
             raise BodyUnreadable(f"it is encoded as {self._unreadable[:80]!r}, which was not asked for")
         if not self._coding:
@@ -55,17 +58,17 @@ class ContentDecoder:
         return bytes(content)
 
     def _next_stream(self, first_byte: int) -> zlib._Decompress | None:
-        """gzip may have several streams. What else stands behind one is no part of the content."""
+        """Return a decompressor for the next stream, or None for trailing data. gzip allows several streams."""
         is_first, self._has_started = not self._has_started, True
         if self._coding != "deflate" and (is_first or first_byte == _GZIP_FIRST_BYTE):
             return zlib.decompressobj(16 + zlib.MAX_WBITS)
         if self._coding == "deflate" and is_first:
-            has_header = first_byte & 15 == 8  # many send the bare stream, against the standard
+            has_header = first_byte & 15 == 8  # Many servers send raw deflate, contrary to the standard.
             return zlib.decompressobj(zlib.MAX_WBITS if has_header else -zlib.MAX_WBITS)
         self._is_over = True
         return None
 
     def end(self) -> None:
-        """The body is over. Raises BodyUnreadable when its content is not."""
+        """Finish decoding. Raises `BodyUnreadable` if the compressed stream is truncated."""
         if self._stream is not None:
             raise BodyUnreadable("unexpected EOF")

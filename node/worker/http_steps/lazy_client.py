@@ -1,7 +1,7 @@
-"""Inside a runner: what makes the requests of `http` steps, and takes them to the door of the node.
+"""Sends the requests of `http` steps from a runner, in cooperation with the node's access broker.
 
-Under `connect` rules, and by a tenant's connection, the door is asked before each hop. Else it is only told, and
-nobody waits.
+If the tenant has an egress policy or the step uses a tenant's connection, the broker must allow each hop. Otherwise the
+broker is only notified, and the request does not wait.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class LazyHttpClient:
-    """The client of the http step, made with the first request: aiohttp takes 10 MB that other runners need not pay."""
+    """Creates the HTTP client on first use, which saves aiohttp's 10 MB in runners that do not need it."""
 
     def __init__(self, proxies: Proxies, *, is_sandboxed: bool = False) -> None:
         self._client: AiohttpClient | None = None
@@ -64,7 +64,7 @@ class LazyHttpClient:
 
 
 async def fetch_http_connection(step: str, name: str) -> NamedClient | None:
-    """See `Services.ask_client`."""
+    """Implement `Services.fetch_http_connection` with a request to the access broker."""
     attempt = current_attempt.get()
     assert isinstance(attempt, RunningAttempt), "a runner has no others"
     try:
@@ -80,7 +80,7 @@ async def fetch_http_connection(step: str, name: str) -> NamedClient | None:
 async def _send_with_connection(
     client: AiohttpClient, request: HttpRequest, attempt: RunningAttempt
 ) -> HttpResponse:
-    """The node hears how it has fared, for the connection's last error."""
+    """Send a request, and report its status to the node, which tracks the connection's last error."""
     try:
         response = await client(request, partial(_authorize_egress, attempt))
     except HttpFailed as error:
@@ -102,7 +102,7 @@ async def _report_egress(attempt: RunningAttempt, scheme: str, host: str, port: 
 
 
 async def _authorize_egress(attempt: RunningAttempt, scheme: str, host: str, port: int) -> list[str]:
-    """An `Admit`; the codes are those of connections/gate.py."""
+    """Implement `EgressCheck`. The error codes are defined in node/worker/connections/authorizer.py."""
     origin = f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
     try:
         addresses: list[str] = await attempt.await_answer(attempt.step, "connect", origin)

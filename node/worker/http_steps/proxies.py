@@ -1,7 +1,7 @@
-"""Which proxy a request of an `http` step goes through: `start --http-proxy`, and the variables that others know.
+"""Chooses the HTTP proxy for the requests of `http` steps.
 
-`--http-proxy URL` is for all requests, `--http-proxy environment` takes HTTP_PROXY and HTTPS_PROXY, for addresses that
-begin so. NO_PROXY lists who is asked directly, and whoever is on this machine always is. Small letters come first.
+`start --http-proxy URL` applies to all requests. `--http-proxy environment` uses HTTP_PROXY or HTTPS_PROXY, depending
+on the URL's scheme. Hosts in NO_PROXY and loopback hosts are reached directly. Lowercase variables take precedence.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ FROM_ENVIRONMENT: Final = "environment"
 
 
 class ProxyInvalid(ValueError):
-    """The text says why, and shows no password."""
+    """The proxy URL is invalid. The message never contains a password."""
 
 
 @dataclass(frozen=True, slots=True)
 class Proxies:
-    """URLs of proxies, which may hold passwords; "" for none."""
+    """The proxy URLs for steps, which may contain passwords. An empty string means no proxy."""
 
     http: str = field(default="", repr=False)
     """URL of the proxy for steps' requests to `http://` URLs."""
@@ -34,7 +34,7 @@ class Proxies:
     """Hosts that steps reach without a proxy, taken from `NO_PROXY`."""
 
     def for_host(self, scheme: str, host: str, port: int | None) -> str:
-        """The proxy for a request, "": it goes directly."""
+        """Return the proxy URL for a request, or "" for a direct connection."""
         chosen = self.https if scheme == "https" else self.http
         if not chosen or is_direct(host.lower().strip("[]").rstrip("."), port, self.direct):
             return ""
@@ -45,14 +45,17 @@ NO_PROXIES: Final = Proxies()
 
 
 def basic_auth_header(name: str, password: str) -> str:
-    """The header of a user and a password that stood in an address."""
+    """Return the Basic Authorization header for the percent-encoded credentials of a URL."""
     credentials = b64encode(unquote_to_bytes(name) + b":" + unquote_to_bytes(password))
     return f"Basic {credentials.decode()}"
 
 
 def is_direct(host: str, port: int | None, entries: tuple[str, ...]) -> bool:
-    """Whether NO_PROXY names a host: by `*`, its name or that of its domain (`.example.com` for what is below it only),
-    its address, a network (`10.0.0.0/8`), each with or without a port."""
+    """Return whether a host is a loopback host or matches one of the NO_PROXY `entries`.
+
+    An entry is `*`, a host or domain name (`.example.com` matches only subdomains), an IP address, or a network
+    (`10.0.0.0/8`), each with an optional port.
+    """
     address = parse_address(host)
     if host == "localhost" or host.endswith(".localhost") or (address is not None and address.is_loopback):
         return True
@@ -79,7 +82,7 @@ def _network_contains(network: str, address: str) -> bool:
 
 
 def read_proxies(option: str | None, environment: Mapping[str, str]) -> Proxies:
-    """What the option stands for. Raises ProxyInvalid."""
+    """Parse the value of `--http-proxy`. Raises `ProxyInvalid`."""
     if not option:
         return NO_PROXIES
 

@@ -1,4 +1,4 @@
-"""Inside a runner: the certificates of one call of a step. Their private key is made here, and stays here."""
+"""Manages the certificates of one step call. Their private key never leaves the runner."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from thaiyyal.contract.certificates import FOLDER_PREFIX, StepCertificate
 
 _STALE_AFTER_S: Final = 600.0
-"""No certificate lasts half as long."""
+"""The age at which certificate files are stale. It is over twice the longest certificate lifetime."""
 
 
 class StepCertificateSet:
-    """All of one call are for one key. `request` (PEM) has its public half."""
+    """The certificates of one step call, which share a key. `request` is its signing request, as PEM."""
 
     def __init__(self, hide: Callable[[str, str], None]) -> None:
         key, pem = ec.generate_private_key(ec.SECP256R1()), serialization.Encoding.PEM
@@ -39,12 +39,12 @@ class StepCertificateSet:
         self._issued: deque[StepCertificate] = deque()
         self._is_closed = False
         self._lock = threading.Lock()
-        for line in self._key.splitlines()[1:-1]:  # the frame is like that of any certificate
+        for line in self._key.splitlines()[1:-1]:  # The PEM boundary lines are not secret.
             hide("key", line)
         _remove_stale_files()
 
     def add_issued(self, certificate: str, authorities: str) -> StepCertificate:
-        """What the door has answered, as the step gets it."""
+        """Combine a certificate from the access broker with the private key, and return it for the step."""
         read = x509.load_pem_x509_certificate(certificate.encode())
         made = StepCertificate(
             spiffe_id=read.extensions.get_extension_for_class(x509.SubjectAlternativeName).value[0].value,
@@ -62,7 +62,7 @@ class StepCertificateSet:
         return made
 
     def close(self) -> None:
-        """The step has returned."""
+        """Close all certificates. Called when the step returns."""
         with self._lock:
             self._is_closed = True
             for each in self._issued:
@@ -71,7 +71,7 @@ class StepCertificateSet:
 
 @cache
 def _remove_stale_files() -> None:
-    """Files of runners that were killed; once in the life of this one."""
+    """Remove the certificate files of killed runners. Runs once per process."""
     for folder in Path(tempfile.gettempdir()).glob(f"{FOLDER_PREFIX}*"):
         with suppress(OSError):
             found = folder.lstat()

@@ -1,4 +1,4 @@
-"""The files that `--load` has imported, with their hashes of that moment: for a node's bill of materials."""
+"""Lists the files that `--load` imported and their hashes at that time, for the bill of materials."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from thaiyyal.step_types import registered
 
 
 class StepModule(NamedTuple):
-    """`sha256`: of its file when it was loaded. `read`: its loader's, which may look into an archive."""
+    """A loaded module, with its file's hash at load time. `read` is its loader's, and can read archives."""
 
     name: str
     path: str
@@ -20,7 +20,7 @@ class StepModule(NamedTuple):
     read: Callable[[str], bytes]
 
     def sha256_now(self) -> str:
-        """Of what a runner that starts now would import; "": the file is gone."""
+        """Return the hash of the file that a new runner would import, or "" if the file is gone."""
         try:
             return sha256(self.read(self.path)).hexdigest()
         except OSError:
@@ -28,10 +28,10 @@ class StepModule(NamedTuple):
 
 
 def step_modules(named: Sequence[str], before: Collection[str]) -> tuple[StepModule, ...]:
-    """Right after they were imported. `before`: the modules that were there already.
+    """Return the user modules. Call right after importing them. `before` lists the earlier modules.
 
-    All of the packages that are named or have step types, and whatever else they brought that is not installed: Python
-    itself and libraries are known by their versions.
+    The result has the modules of all packages that are named or define step types, and any other imported modules that
+    are not installed. Python and installed libraries are identified by their versions instead.
     """
     if not named:
         return ()

@@ -1,10 +1,12 @@
-"""User-registered functions as step types of the language: loading, calling, and the context that they are given.
+"""Loads user-registered functions as step types, calls them, and provides their step context.
 
-The node loads the same modules as its runners, to know names and effects when it validates a workflow; it never calls
-the functions. Values cross the border in plain Python, as its json module would read them: a number without a fraction
-is an int, any other a float; what the language keeps in carriers of its own (json.Number, opaque containers) arrives
-as numbers, lists and dicts; files are `bytes` that know their type and name. All are copies, so a function may change
-what it is given. A result is taken as JSON data: numbers become float64, except integers that float64 may not hold.
+The node loads the same modules as its runners, because validation needs their names and effects. It never calls the
+functions.
+
+Functions receive plain Python values, as the `json` module would produce them. A whole number is an `int`, and any
+other number a `float`. The language's wrapper types (json.Number, opaque containers) arrive as numbers, lists and
+dicts. Files are `bytes` with a type and a name. All values are copies, so a function may modify them. A result is
+treated as JSON data: numbers become float64, except for integers that float64 may not represent exactly.
 """
 
 from __future__ import annotations
@@ -60,7 +62,7 @@ TRACEBACK_LINES_MAX: Final = 40
 
 
 BUILTIN_NAMES: Final = frozenset({*LEVEL1, *LEVEL2, *SHAPES}) - OVERRIDABLE_TYPES
-"""Names that no module may take: the step types of both levels of the language, but for those that give way."""
+"""The reserved names: the step types of both language versions, except those that users may override."""
 
 
 class StepTypesInvalid(Exception):
@@ -68,11 +70,11 @@ class StepTypesInvalid(Exception):
 
 
 class CurrentAttempt(Protocol):
-    """The attempt that runs now, as the functions of this file see it; the runner sets `current_attempt`."""
+    """The running attempt, as this module uses it. The runner stores it in `current_attempt`."""
 
     task: Task
     cancelled: bool
-    step: str  # the one that runs now, of those in the segment
+    step: str  # the step of the segment that is running now
 
     def ask(self, step: str, what: BrokerRequestKind, thing: str) -> Any: ...
 
@@ -99,13 +101,13 @@ current_attempt: ContextVar[CurrentAttempt] = ContextVar("current_attempt")
 
 
 def trace_of(attempt: CurrentAttempt) -> str:
-    """Of which its present step tells those whom it asks; "" when nobody traces."""
+    """Return the trace context that the current step propagates, or "" if the task is not traced."""
     task = attempt.task
     return with_parent_span(task.trace, step_span(task, attempt.step)) if task.trace else ""
 
 
 async def fetch_step_secret(step: str, name: str) -> Any:
-    """See `Services.ask_secret`."""
+    """Implement `Services.fetch_step_secret`. Return None if the secret does not exist."""
     try:
         return from_result(await current_attempt.get().await_secret(step, name), name)
     except UserStepFailed as error:
@@ -157,7 +159,7 @@ def _import_failed(module: str, error: BaseException) -> str:
 
 
 def adapt(declared: UserStepType) -> StepType:
-    """The step type of the language that calls the function."""
+    """Wrap a registered function in a step type of the workflow language."""
     return StepType(
         name=declared.name,
         fields=(),
@@ -170,7 +172,7 @@ def adapt(declared: UserStepType) -> StepType:
 
 
 def _parameters(declared: UserStepType) -> StepParameters:
-    """What validation knows of the function. Through its context it may see all inputs, and all fields."""
+    """Describe the function's parameters for validation. With a context, it can see all inputs and fields."""
     described = describe_step(declared)
     takes_all = declared.takes_others or declared.takes_input == "all" or declared.takes_context
     return StepParameters(
@@ -249,7 +251,7 @@ def _async_run(declared: UserStepType) -> Any:
 
 
 def _to_step_failure(error: BaseException) -> StepFailed:
-    """The language's error for what a function raised; the traceback goes to the attempt's log."""
+    """Convert a function's exception to the language's error, and write its traceback to the attempt's log."""
     if isinstance(error, UserStepFailed):
         # An error that `ctx` raised is not the step's own report, and the step may have written before it.
         in_doubt = True if isinstance(error, BrokerRequestFailed) else None
@@ -268,7 +270,7 @@ def _to_step_failure(error: BaseException) -> StepFailed:
         return StepFailed("the step ran out of memory", code="out_of_memory", type=kind)
     trace = error.__traceback__
     while trace is not None and trace.tb_frame.f_code.co_filename in _OUR_FILES:
-        trace = trace.tb_next  # the user's own frames are what helps
+        trace = trace.tb_next  # Only the user's own frames are useful.
     lines = traceback.format_exception(type(error), error, trace)
     text = "".join(lines).rstrip().split("\n")[-TRACEBACK_LINES_MAX:]
     current_attempt.get().report_log("stderr", "\n".join(text), {})
@@ -280,7 +282,7 @@ _OUR_FILES: Final = (__file__, UserStepType.call.__code__.co_filename)
 
 
 class RunnerStepContext:
-    """The StepContext of one call. See thaiyyal.step_types for what its members promise."""
+    """Implements `StepContext` for one call. Its members are documented in `thaiyyal.step_types`."""
 
     __slots__ = ("_attempt", "_certificates", "_data", "_inputs", "_step_id")
 
@@ -335,7 +337,7 @@ class RunnerStepContext:
         return self._attempt.cancelled
 
     def heartbeat(self, details: Any = None) -> None:
-        """Raises StepFailed (of the language) when `details` are no value."""
+        """Send a heartbeat. Raises the language's `StepFailed` if `details` cannot be encoded."""
         self._attempt.report_heartbeat(codec.encode(from_result(details, "heartbeat")))
 
     def log(self, message: str, /, **fields: Any) -> None:
@@ -371,9 +373,7 @@ class RunnerStepContext:
         return own.add_issued(*await self._attempt.await_answer(self._step_id, "certificate", own.request))
 
     def _own_certificates(self) -> StepCertificateSet:
-        from node.worker.python_steps.certificates import (
-            StepCertificateSet,  # with a library that other runners do without
-        )
+        from node.worker.python_steps.certificates import StepCertificateSet  # loads `cryptography`
 
         with _certificates_lock:
             if self._certificates is None:
@@ -381,7 +381,7 @@ class RunnerStepContext:
             return self._certificates
 
     def close(self) -> None:
-        """The function has returned."""
+        """Release the certificates. Called when the function returns."""
         if self._certificates is not None:
             self._certificates.close()
 
@@ -396,7 +396,7 @@ def _audience(given: object) -> str:
 
 
 def to_plain(value: Value) -> Any:
-    """A copy of the value in plain Python types, as a user's function gets it."""
+    """Return a copy of the value in the plain Python types that user functions receive."""
     kind = type(value)
     if kind is float:
         is_exact = value.is_integer() and -INTEGER_EXACT_MAX <= value <= INTEGER_EXACT_MAX
@@ -428,7 +428,10 @@ def _plain_number(text: str) -> int | float:
 
 
 def from_result(value: Any, origin: str) -> Value:
-    """What a function returned, as a value of the language. Raises StepFailed that names `origin` and the place."""
+    """Convert a function's result to a value of the language.
+
+    Raises `StepFailed`, naming `origin` and the location of the unsupported value.
+    """
     kind = type(value)
     if kind is float or value is None or kind is bool:
         return value
@@ -447,11 +450,11 @@ def from_result(value: Any, origin: str) -> Value:
 
 
 _ValuePath = tuple["_ValuePath", str | int] | None
-"""That of what holds a value, and its key or index there. A text would copy a long key for each value below it."""
+"""A path as a linked list of (parent path, key or index). A string would copy long keys for each child."""
 
 
 class _UnsupportedValue(Exception):
-    """The text says where in the result, and which type."""
+    """A result contains an unsupported value. The message gives its type and location."""
 
 
 def _from_result(value: Any, location: _ValuePath) -> Value:
@@ -500,7 +503,7 @@ def _number(value: int, location: _ValuePath) -> Value:
 
 
 def _label(value: Any, name: str, location: _ValuePath) -> str | None:
-    """What a File knows of itself beside its bytes."""
+    """Return the `type` or `name` attribute of a file, or None if it has none."""
     label = getattr(value, name, None)
     return _text(label, location) if isinstance(label, str) else None
 

@@ -1,7 +1,11 @@
-"""Steps with `resources`: each has a runner to itself, beside the slots, which is held to the size of its task.
+"""Runs each step that declares `resources` in a dedicated runner with CPU and memory limits.
 
-Read `runners.py` first (when a task gets its runner, and when its outcome is told); `own.py` is one such runner.
-`holding.py` has what the node offers and the limits of one runner, from `machine.py` (what there is) and `groups.py`
-(control groups, where the node was given one). `keeper.py` is the parent of each runner: it outlives all that a step
-starts, and watches their memory where the kernel does not. Who gets how much is the leader's decision.
+These runners are separate from the pool's slots. The leader decides which task gets how much.
+
+- `runners.py` (read this first) decides when a task gets its runner and when its outcome is reported.
+- `dedicated_runner.py` is the node's handle on one such runner.
+- `limiter.py` tracks the resources that the node offers, and sets the limits of each runner.
+- `machine.py` detects the available resources, and `cgroups.py` manages the node's delegated cgroup, if any.
+- `limit_supervisor.py` is each runner's parent process. It outlives all processes of the step, and monitors their
+  memory if the kernel does not.
 """

@@ -1,13 +1,13 @@
-"""Control groups (version 2) below the one that a node was given.
+"""Manages the cgroups (version 2) below the one that is delegated to the node.
 
-    the given one
-    ├── thaiyyal-nodes      what was in the given one: the kernel shares out only groups without processes
-    ├── thaiyyal-slots      shared runners, from the first step with `resources` on
+    the delegated cgroup
+    ├── thaiyyal-nodes      its original processes; only a cgroup without processes can be subdivided
+    ├── thaiyyal-slots      shared runners, once a step with `resources` has run
     └── thaiyyal-steps
-        └── PID-START-N     one runner of the node with that process id and time of start
+        └── PID-START-N     one runner of the node with that process ID and start time
 
-Several nodes may be in one group. Nothing is written to a group that is only writable, as all are for root: see
-`_is_given`.
+Several nodes may share a cgroup. Being writable is not enough for a cgroup to be used, because root can write to all of
+them (see `_is_delegated`).
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ NODES: Final = "thaiyyal-nodes"
 SLOTS: Final = "thaiyyal-slots"
 STEPS: Final = "thaiyyal-steps"
 _WEIGHTS: Final = {NODES: 10_000, STEPS: 5_000, SLOTS: 100}
-"""Who goes first when processors are short. A node that is late loses its lease, and all steps with it."""
+"""The CPU weights under contention. The node comes first, because losing its lease affects all steps."""
 _CONTROLLERS: Final = ("cpu", "memory", "pids")
 _PERIOD_US: Final = 100_000
-_MOVES_MAX: Final = 20  # rounds of moving processes that start others meanwhile
-_SWEEP_S_MAX: Final = 2.0  # what has not died by then is removed at the next start
+_MOVES_MAX: Final = 20  # rounds of moving processes, which may fork in the meantime
+_SWEEP_S_MAX: Final = 2.0  # Cgroups that are still populated after this are removed at the next start.
 _SYSTEMD: Final = Path("/run/systemd/system")
 _SETUP_ADVICE: Final = (
     "a service needs Delegate=yes (deploy/systemd), a terminal `systemd-run --user --scope -p Delegate=yes`, "
@@ -47,44 +47,44 @@ _SETUP_ADVICE: Final = (
 
 
 class CgroupsUnavailable(Exception):
-    """The kernel cannot hold limits for this node; the text says why, and what would change it."""
+    """The kernel cannot enforce limits for this node. The message says why, and how to fix it."""
 
 
 class CgroupUsage(NamedTuple):
-    """What the kernel has counted in a group."""
+    """The usage that the kernel has recorded for a cgroup."""
 
     cpu_us: int
-    peak_bytes: int  # 0: a kernel before 5.19 does not tell
+    peak_bytes: int  # 0 on kernels before 5.19
     is_exceeded: bool  # its processes were killed at its own limit
-    is_victim: bool  # they were killed within their limit, as memory was short above
+    is_victim: bool  # They were killed within their limit, because a parent ran out of memory.
 
 
 class RunnerCgroup:
-    """Of one runner and what it starts."""
+    """The cgroup of one runner and its child processes."""
 
     def __init__(self, folder: Path) -> None:
         self.folder: Final = folder
 
     def set_cpu_limit(self, millicpu: int) -> None:
-        """So much processor time. Raises OSError."""
+        """Set the CPU quota. Raises `OSError`."""
         _write(self.folder / "cpu.max", f"{millicpu * _PERIOD_US // 1000} {_PERIOD_US}")
 
     def usage(self) -> CgroupUsage:
-        """So far."""
+        """Return the usage so far."""
         events, peak = self._numbers("memory.events"), read_text_or_empty(self.folder / "memory.peak")
         is_killed, is_full = bool(events.get("oom_kill")), bool(events.get("oom"))
         cpu_us = self._numbers("cpu.stat").get("usage_usec", 0)
         return CgroupUsage(cpu_us, int(peak or 0), is_killed and is_full, is_killed and not is_full)
 
     def remove(self) -> bool:
-        """False: it still has processes. They are killed, and it can be tried again."""
+        """Remove the cgroup. If it still has processes, kill them and return False, so the caller can retry."""
         if self._numbers("cgroup.events").get("populated"):
             try:
                 _write(self.folder / "cgroup.kill", "1")
             except OSError:  # before Linux 5.14
                 kill(_members(self.folder))
             return False
-        for folder, _, _ in os.walk(self.folder, topdown=False):  # a step may have made some
+        for folder, _, _ in os.walk(self.folder, topdown=False):  # A step may have created subgroups.
             with contextlib.suppress(OSError):
                 os.rmdir(folder)
         return True
@@ -97,10 +97,10 @@ class RunnerCgroup:
 
 
 class CgroupManager:
-    """Of one node."""
+    """Creates and cleans up the cgroups of one node."""
 
     def __init__(self, process: Path = SELF) -> None:
-        """Moves this process into NODES, and removes what dead nodes have left. Raises NoGroups."""
+        """Move this process into `NODES`, and clean up after dead nodes. Raises `CgroupsUnavailable`."""
         self._root = _delegated_group(process)
         self._name = _name_of(os.getpid())
         self._made = 0
@@ -114,7 +114,7 @@ class CgroupManager:
         self._sweep()
 
     def make(self, size: ResourceSize, processes_max: int) -> RunnerCgroup:
-        """An empty one with these limits. Raises OSError."""
+        """Create an empty cgroup with these limits. Raises `OSError`."""
         while (folder := self._root / STEPS / f"{self._name}-{self._made}").exists():
             self._made += 1
         self._made += 1
@@ -127,20 +127,20 @@ class CgroupManager:
                 _write(folder / "memory.swap.max", 0)
             _write(folder / "pids.max", processes_max)
             _write(folder / "cpu.weight", min(max(size.millicpu // 100, 1), 10_000))
-            group.set_cpu_limit(
-                max(size.millicpu, 1000)
-            )  # a tenth of a processor would take seconds to start
+            group.set_cpu_limit(max(size.millicpu, 1000))  # Startup would take seconds with a tenth of a CPU.
         except OSError:
             group.remove()
             raise
         return group
 
     def deprioritize(self, pids: Iterable[int]) -> None:
-        """These are all shared runners: reserved processors go before them, and before what they have started. Behind a
-        wall that is the runner itself."""
+        """Move all shared runners and their descendants to `SLOTS`, so that reserved CPUs take priority.
+
+        In a sandbox, the runner itself is such a descendant.
+        """
         present = set(pids)
         for pid in present - self._in_slots:
-            self._move_to_slots(pid)  # first, so that what it starts from here on is there
+            self._move_to_slots(pid)  # Move the parent first, so that new children inherit the cgroup.
             for child in descendants(pid):
                 self._move_to_slots(child)
         self._in_slots = present
@@ -203,10 +203,14 @@ def _delegated_group(process: Path) -> Path:
 
 
 def _is_delegated(location: CgroupLocation, process: Path) -> bool:
-    """systemd says so; or it is that of a container which has started the node; or the node is alone in it, and nobody
-    else looks after it. Before 251 systemd says so only by giving the folder another owner than the one above has."""
+    """Return whether the node may manage this cgroup.
+
+    It may if systemd has delegated the cgroup, if the cgroup belongs to a container that started the node, or if the
+    node is alone in it and nothing else manages it. Before version 251, systemd shows delegation only by giving the
+    directory a different owner than its parent.
+    """
     folder = location.folder
-    if not (folder / "cgroup.type").exists():  # that of the whole machine
+    if not (folder / "cgroup.type").exists():  # the machine's root cgroup
         return False
     for attribute in ("user.delegate", "trusted.delegate"):
         with contextlib.suppress(OSError):
@@ -220,7 +224,7 @@ def _is_delegated(location: CgroupLocation, process: Path) -> bool:
 
 
 def _is_below_process_1(process: Path) -> bool:
-    """What `docker exec` starts is not: it is a guest there."""
+    """Return whether the process descends from PID 1. One that `docker exec` started does not."""
     while process.resolve().name != "1":
         fields = read_text_or_empty(process / "stat").rpartition(")")[2].split()
         if not fields:
@@ -230,13 +234,13 @@ def _is_below_process_1(process: Path) -> bool:
 
 
 def _name_of(pid: int) -> str:
-    """Never that of a later process with the same id."""
+    """Return `PID-START`, which stays unique even if the process ID is reused."""
     fields = read_text_or_empty(Path(f"/proc/{pid}/stat")).rpartition(")")[2].split()
     return f"{pid}-{fields[19]}" if fields else "gone"
 
 
 def _members(folder: Path) -> list[int]:
-    """Those of another process namespace are listed as 0."""
+    """Return the cgroup's process IDs, except those of other PID namespaces, which are listed as 0."""
     return [pid for pid in map(int, read_text_or_empty(folder / "cgroup.procs").split()) if pid]
 
 

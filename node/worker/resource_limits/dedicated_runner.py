@@ -1,4 +1,4 @@
-"""The runner of one task with a size and without a wall, as the node sees it. With a wall it is a `Walled`."""
+"""The node's handle on the runner of one task with `resources`. In a sandbox, `SandboxedRunner` is used."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.worker.supervision.supervisor import LostRunner, RunnerSlot, Superviso
 
 
 class DedicatedRunner:
-    """`events` are told once it is ready."""
+    """An unsandboxed runner for a single task. It forwards to `events` once it is ready."""
 
     def __init__(
         self,
@@ -26,9 +26,9 @@ class DedicatedRunner:
         events: SupervisorEvents,
         on_gone: Callable[[DedicatedRunner, LostRunner, str], None],
     ) -> None:
-        """Starts it. `on_gone` is told why if it never was ready. Raises OSError."""
+        """Start the runner. If it never becomes ready, `on_gone` receives the reason. Raises `OSError`."""
         self.runner: Final = RunnerSlot(-1)
-        self.is_lost = False  # it was ready, and died without being told to
+        self.is_lost = False  # It was ready, and exited unexpectedly.
         self._events = events
         self._on_gone = on_gone
         self._start_error = ""
@@ -42,7 +42,7 @@ class DedicatedRunner:
         )
 
     def end(self) -> None:
-        """With all that its step has started."""
+        """Kill the runner and all processes that its step started."""
         self.runner.is_retired = True
         self._process.kill()
 

@@ -1,11 +1,16 @@
-"""The parent of a runner that is held: `python -I -S keeper.py PARENT REPORT GROUP MEMORY PROCESSORS COMMAND…`.
+"""The parent process of a runner with resource limits.
 
-It starts COMMAND in the control group GROUP. If that is empty it binds it to PROCESSORS (`0,1`) instead, and watches
-that all its processes together stay within MEMORY bytes. Whatever detaches itself below becomes a child of this one. It
-kills them all when COMMAND ends, at SIGTERM, and when PARENT dies; so once it has ended, they are gone. It ends as
-COMMAND did, and writes to the descriptor REPORT before: processor time in µs, most bytes, and 1 if they were too many.
+    python -I -S limit_supervisor.py PARENT REPORT GROUP MEMORY PROCESSORS COMMAND…
 
-Run by its path, with little of the standard library and nothing of ours: its start is part of every such step's.
+It starts COMMAND in the cgroup GROUP. If GROUP is empty, it pins COMMAND to PROCESSORS (`0,1`) instead, and checks that
+all of its processes together stay within MEMORY bytes. As a subreaper, it adopts descendants that detach. It kills them
+all when COMMAND exits, on SIGTERM, and when PARENT dies, so none of them outlives it.
+
+It exits with the status of COMMAND. Before that, it writes three numbers to the descriptor REPORT: the CPU time in µs,
+the peak memory in bytes, and 1 if the memory limit was exceeded.
+
+Every step with `resources` waits for this script to start. It is therefore run by path, imports little of the standard
+library, and imports nothing from this project.
 """
 
 import ctypes
@@ -16,7 +21,7 @@ import sys
 import time
 
 SAMPLE_INTERVAL_S = 0.1
-_PSS_TIME_DIVISOR = 10  # of the time, at most one part in so many goes into finding out what processes share
+_PSS_TIME_DIVISOR = 10  # Spend at most 1/N of the time on measuring shared memory.
 _PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
 _AWAITED = {signal.SIGCHLD, signal.SIGTERM}
 _RSS_FIELDS = (b"RssAnon:", b"RssShmem:", b"VmSwap:")
@@ -24,22 +29,22 @@ _PSS_FIELDS = (b"Pss_Anon:", b"Pss_Shmem:", b"SwapPss:")
 
 
 class MemorySampler:
-    """The memory of some processes: what they have written to. Pages of files can be dropped, and do not count."""
+    """Tracks the peak memory of a set of processes. File-backed pages can be evicted, and do not count."""
 
     def __init__(self, bytes_max: int) -> None:
         self.peak = self.file_backed_bytes = 0
         self._bytes_max = bytes_max
         self._known: set[int] = set()
-        self._shared = 0  # counted more than once in their sum, when that was last found out
+        self._shared = 0  # bytes that the RSS sum counted repeatedly, when last measured
         self._next_pss_at = 0.0
 
     @property
     def is_exceeded(self) -> bool:
-        """At any look so far."""
+        """Whether any sample so far was over the limit."""
         return self.peak > self._bytes_max
 
     def sample(self, pids: list[int]) -> None:
-        """A process counts from its second look: until it has become its program it shows the memory of its parent."""
+        """Take a sample. A process counts from its second one, because before `exec` it shows its parent's memory."""
         own = {}
         for pid in self._known.intersection(pids):
             status = read(f"/proc/{pid}/status")
@@ -55,23 +60,23 @@ class MemorySampler:
             self.peak = max(self.peak, total)
         elif started >= self._next_pss_at or total - self._shared > self._bytes_max:
             exact = _proportional_total(own)
-            if exact > self._bytes_max:  # or one has ended meanwhile, and left its share to those read later
+            # Measure again: if a process exited during the scan, its share was counted twice.
+            if exact > self._bytes_max:
                 exact = _proportional_total(own)
             self.peak, self._shared = max(self.peak, exact), total - exact
             self._next_pss_at = started + (time.monotonic() - started) * _PSS_TIME_DIVISOR
 
 
 def _proportional_total(own: dict[int, int]) -> int:
-    """Forked processes share their pages. The kernel walks all of them for this: some 10 ms for each GiB."""
+    """Sum the memory, counting pages that forked processes share only once. Costs about 10 ms per GiB."""
     total = 0
     for pid, fallback in own.items():
         if _PSS_FIELDS[0] in (shares := read(f"/proc/{pid}/smaps_rollup")):
             total += _bytes_in(shares, _PSS_FIELDS)
         elif shares:
             total += _bytes_in(shares, (b"Pss:",))
-        elif _bytes_in(
-            read(f"/proc/{pid}/status"), (b"VmRSS:",)
-        ):  # it lives, and does not let itself be read
+        # The process is alive, but its smaps are unreadable.
+        elif _bytes_in(read(f"/proc/{pid}/status"), (b"VmRSS:",)):
             total += fallback
     return total
 
@@ -81,7 +86,7 @@ def _bytes_in(text: bytes, names: tuple[bytes, ...]) -> int:
 
 
 def read(path: str) -> bytes:
-    """Nothing of a process that is gone."""
+    """Read a /proc file, or return empty bytes if the process is gone."""
     try:
         with open(path, "rb", buffering=0) as file:
             return file.readall()
@@ -90,7 +95,7 @@ def read(path: str) -> bytes:
 
 
 def descendants(of: int = 0) -> list[int]:
-    """Parents before their children; 0: of this process."""
+    """Return the descendants of process `of` (0 for this one), with parents before their children."""
     me = os.getpid()
     by_parent = None if os.path.exists(f"/proc/{me}/task/{me}/children") else processes_by(1)
     found, seen = [of or me], {of or me}
@@ -110,7 +115,7 @@ def _children_of(pid: int) -> list[int]:
 
 
 def processes_by(field: int) -> dict[int, list[int]]:
-    """All that live, by a number of their `stat` after the name: 1 is the parent, 3 the session."""
+    """Group live processes by a `stat` field, counted after the name: 1 is the parent, 3 the session."""
     found: dict[int, list[int]] = {}
     for name in filter(str.isdigit, os.listdir("/proc")):
         fields = read(f"/proc/{name}/stat").rpartition(b")")[2].split()
@@ -120,7 +125,7 @@ def processes_by(field: int) -> dict[int, list[int]]:
 
 
 def kill(pids: list[int]) -> None:
-    """Those that are still there; a negative one is a process group."""
+    """Send SIGKILL to the processes that still exist. A negative ID is a process group."""
     for pid in pids:
         try:
             os.kill(pid, signal.SIGKILL)
@@ -129,7 +134,7 @@ def kill(pids: list[int]) -> None:
 
 
 def main() -> None:
-    """Says on standard error why COMMAND did not start, and ends with status 1."""
+    """Run and supervise COMMAND. If it cannot start, print why to standard error and exit with status 1."""
     parent, report, group, memory, processors, *command = sys.argv[1:]
     signal.pthread_sigmask(signal.SIG_BLOCK, _AWAITED)
     libc = ctypes.CDLL(None, use_errno=True)
@@ -153,9 +158,8 @@ def main() -> None:
         os.rmdir(group)
         return
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    peak = (
-        0 if sampler is None else max(sampler.peak, used.ru_maxrss * 1024 - sampler.file_backed_bytes)
-    )  # between two looks
+    # covers peaks between samples
+    peak = 0 if sampler is None else max(sampler.peak, used.ru_maxrss * 1024 - sampler.file_backed_bytes)
     cpu_us = max(used.ru_utime + used.ru_stime, cpu_s) * 1e6
     os.write(int(report), b"%d %d %d" % (cpu_us, peak, sampler is not None and sampler.is_exceeded))
     _exit_with(status)
@@ -163,7 +167,7 @@ def main() -> None:
 
 def _exec_runner(command: list[str], group: str, processors: str) -> None:
     try:
-        os.setpgid(0, 0)  # what a step sends to its whole group does not reach the keeper
+        os.setpgid(0, 0)  # Signals that a step sends to its process group must not reach the supervisor.
         if group:
             with open(f"{group}/cgroup.procs", "wb", buffering=0) as members:
                 members.write(b"0")
@@ -177,7 +181,10 @@ def _exec_runner(command: list[str], group: str, processors: str) -> None:
 
 
 def _wait(runner: int, sampler: MemorySampler | None) -> None:
-    """Until all is to end. The runner is not buried, so its id is still that of its group."""
+    """Wait until the runner exits, SIGTERM arrives, or the memory limit is exceeded.
+
+    The runner is not reaped, so that its ID still names its process group.
+    """
     sample_at = 0.0
     while True:
         left_s = 3600.0 if sampler is None else max(sample_at - time.monotonic(), 0.0)
@@ -196,7 +203,10 @@ def _wait(runner: int, sampler: MemorySampler | None) -> None:
 
 
 def _cpu_s_of_all() -> float:
-    """While they live: of those that die with their wall, the kernel tells nobody."""
+    """Return the CPU time of all descendants. Call while they are alive.
+
+    The kernel does not report the usage of processes that die with their sandbox.
+    """
     reaped = resource.getrusage(resource.RUSAGE_CHILDREN)
     ticks = sum(
         int(field)
@@ -207,7 +217,7 @@ def _cpu_s_of_all() -> float:
 
 
 def _kill_all(runner: int) -> int:
-    """How the runner ended."""
+    """Kill and reap all descendants, and return the runner's exit status."""
     kill([-runner, runner])
     status = 0
     while True:

@@ -1,4 +1,4 @@
-"""What a node offers to steps with `resources`, what of it is taken, and the limits of one runner."""
+"""Tracks the resources that a node offers to steps with `resources`, and limits each of their runners."""
 
 from __future__ import annotations
 
@@ -25,42 +25,44 @@ log = logging.getLogger("thaiyyal.worker")
 NODE_BYTES: Final = 256 * MIB
 SLOT_BYTES: Final = 64 * MIB
 SPARE_MEMORY_DIVISOR: Final = 20
-"""A node keeps NODE_BYTES, SLOT_BYTES for each slot (a quarter of its memory at most), and one part in so many of all
-memory, for the system and for what grows with the load. It keeps no processor: it needs a part of one, and a
-step may ask for all."""
+"""The node sets aside 1/N of its memory for the system and for growth under load.
+
+It also sets aside `NODE_BYTES`, and `SLOT_BYTES` per slot up to a quarter of its memory. It sets aside no CPU, because
+it needs only a fraction of one and a step may request all of them.
+"""
 
 
 class MeasuredRunnerUsage(NamedTuple):
-    """Of all processes of a runner, from its start to their end."""
+    """The total usage of a runner and its child processes over their lifetime."""
 
     cpu_us: int = 0
     peak_bytes: int = 0
-    is_exceeded: bool = False  # they were killed for having more memory than their size
-    is_victim: bool = False  # they were killed within it, as others left the machine none
-    is_sampled: bool = False  # a peak between two looks may be missing
+    is_exceeded: bool = False  # They were killed for exceeding their memory limit.
+    is_victim: bool = False  # They were killed within their limit, because the machine ran out of memory.
+    is_sampled: bool = False  # A peak between two samples may be missing.
 
 
 def size_offered(stated: Mapping[str, int], *, millicpu: int, memory: int, slots: int) -> ResourceSize:
-    """`stated`: by `--resources`, as `amounts_of` has them; it is offered as it is."""
+    """Return the resources to offer. Amounts in `stated` (from `--resources`) are offered unchanged."""
     left = max(memory - NODE_BYTES - min(slots * SLOT_BYTES, memory // 4) - memory // SPARE_MEMORY_DIVISOR, 0)
     counts = tuple(sorted((name, count) for name, count in stated.items() if name not in (CPU, MEMORY)))
     return ResourceSize(stated.get(CPU, millicpu), stated.get(MEMORY, left // MIB * MIB), counts)
 
 
 class RunnerLimits:
-    """The limits of one runner, and its part of the offer."""
+    """The limits of one runner, and the resources that are reserved for it."""
 
     def __init__(self, size: ResourceSize, group: RunnerCgroup | None, processors: list[int]) -> None:
-        """Raises OSError."""
+        """Open the pipe for the limit supervisor's report. Raises `OSError`."""
         self.size: Final = size
         self.processors: Final = processors
         self._group = group
         self._report, self._their_report = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         self._measured: MeasuredRunnerUsage | None = None
-        self._is_orphaned = False  # its keeper was killed
+        self._is_orphaned = False  # Its limit supervisor was killed.
 
     def wrap_launch(self, launch: LaunchSpec) -> LaunchSpec:
-        """The same below a keeper."""
+        """Return a launch that runs `launch` under a limit supervisor."""
         words = (
             os.getpid(),
             self._their_report,
@@ -79,12 +81,16 @@ class RunnerLimits:
         return LaunchSpec(command, (*launch.descriptors, self._their_report), has_limit_supervisor=True)
 
     def apply_cpu_limit(self) -> None:
-        """The runner has started. Raises OSError."""
+        """Lower the CPU quota to the requested size, once the runner has started. Raises `OSError`."""
         if self._group is not None and self.size.millicpu < 1000:
             self._group.set_cpu_limit(self.size.millicpu)
 
     def end(self, supervisor_pid: int) -> MeasuredRunnerUsage | None:
-        """The keeper has ended; 0: it never started. None: some processes are left and were killed; ask again."""
+        """Clean up after the limit supervisor has exited, and return the measured usage.
+
+        `supervisor_pid` is 0 if it never started. If any processes remain, they are killed and None is returned. The
+        caller must then call again.
+        """
         if self._measured is None:
             self._measured = self._measure()
         if self._group is not None:
@@ -112,10 +118,10 @@ class RunnerLimits:
 
 
 class ResourceLimiter:
-    """Owner of a node's offer, and of what is taken of it."""
+    """Tracks the resources that a node offers, and how much of them is reserved."""
 
     def __init__(self, settings: WorkerSettings, slots: int) -> None:
-        """Divides the node's control group, if it was given one: before any runner starts."""
+        """Set up the node's delegated cgroup, if it has one. This must happen before any runner starts."""
         self._settings = settings
         self.groups: CgroupManager | None = None
         why_watched = ""
@@ -127,12 +133,12 @@ class ResourceLimiter:
         size = size_offered(settings.resources, millicpu=millicpu, memory=memory, slots=slots)
         self.offer: Final = ResourceOffer(size, max(memory, size.memory), why_watched)
         self.starts_max: Final = max(math.ceil(min(millicpu, size.millicpu) / 1000), 1)
-        """Runners that load at once. Each takes a processor for that, however small its step: more would make all
-        late."""
+        """The maximum number of runners that start at once.
+
+        Each uses a whole CPU while it loads, however small its step is, so more would slow them all down.
+        """
         self._free = Counter(amounts_of(size))
-        self._millicpu_by_processor = dict.fromkeys(
-            sorted(os.sched_getaffinity(0)), 0
-        )  # thousandths, by processor
+        self._millicpu_by_processor = dict.fromkeys(sorted(os.sched_getaffinity(0)), 0)
         if size.memory > memory:
             log.warning(
                 "this node offers more memory than it has",
@@ -144,11 +150,11 @@ class ResourceLimiter:
             )
 
     def has_capacity(self, size: ResourceSize) -> bool:
-        """Now."""
+        """Return whether `size` fits into the resources that are free now."""
         return all(amount <= self._free[name] for name, amount in amounts_of(size).items())
 
     def reserve(self, size: ResourceSize) -> RunnerLimits:
-        """There is room for it. Raises OSError."""
+        """Reserve resources and create their limits. Check `has_capacity` first. Raises `OSError`."""
         group = None if self.groups is None else self.groups.make(size, self._settings.held_processes_max)
         least_used = sorted(self._millicpu_by_processor, key=self._millicpu_by_processor.__getitem__)
         try:
@@ -161,7 +167,7 @@ class ResourceLimiter:
         return limits
 
     def release(self, limits: RunnerLimits) -> None:
-        """Its processes are gone."""
+        """Free the reserved resources, after all of the runner's processes have exited."""
         self._account(limits, -1)
 
     def _account(self, limits: RunnerLimits, times: int) -> None:

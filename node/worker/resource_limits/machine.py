@@ -1,4 +1,4 @@
-"""What this process may use: the machine's processors and memory, as far as its control groups let it. Only reads."""
+"""Detects the CPUs and memory that this process may use, given its cgroup limits. Changes nothing."""
 
 from __future__ import annotations
 
@@ -11,22 +11,22 @@ from typing import Final, NamedTuple
 
 SELF: Final = Path("/proc/self")
 VERSION_2: Final = ""
-"""In place of a controller's name: all are in one hierarchy there."""
+"""The controller name that stands for cgroup v2, where all controllers share one hierarchy."""
 
 
 class CgroupLocation(NamedTuple):
-    """A control group: its folder, and the uppermost one that can be seen from here."""
+    """The directory of a cgroup, and that of its highest visible ancestor."""
 
     folder: Path
     top: Path
 
     def upwards(self) -> Iterator[Path]:
-        """Itself, and those above it."""
+        """Yield the cgroup's directory and those of its visible ancestors."""
         return (each for each in (self.folder, *self.folder.parents) if each.is_relative_to(self.top))
 
 
 def find_cgroup(controller: str, process: Path = SELF) -> CgroupLocation | None:
-    """The group of this process for a controller of version 1, or VERSION_2; None: there is none to be seen."""
+    """Return the process's cgroup for a v1 controller or `VERSION_2`, or None if none is visible."""
     lines = [line.split(":", 2) for line in read_text_or_empty(process / "cgroup").splitlines()]
     own = next((PurePosixPath(line[2]) for line in lines if controller in line[1].split(",")), None)
     if own is None or ".." in own.parts:
@@ -43,7 +43,7 @@ def find_cgroup(controller: str, process: Path = SELF) -> CgroupLocation | None:
 
 
 def cpu_quota(process: Path = SELF) -> float:
-    """How many processors' time the control groups allow, as containers and services have them; without a bound inf."""
+    """Return the cgroup CPU quota of a container or service in CPUs, or infinity if there is none."""
     limits = [read_text_or_empty(each / "cpu.max").split() for each in _groups(VERSION_2, process)]
     for each in _groups("cpu", process):
         limits.append(
@@ -54,12 +54,12 @@ def cpu_quota(process: Path = SELF) -> float:
 
 
 def available_millicpu(process: Path = SELF) -> int:
-    """Thousandths of the processors that this process may use."""
+    """Return the CPU capacity that this process may use, in thousandths of a CPU."""
     return round(min(len(os.sched_getaffinity(0)), cpu_quota(process)) * 1000)
 
 
 def available_memory_bytes(process: Path = SELF) -> int:
-    """Bytes that this process and its children may have, without swap."""
+    """Return the memory that this process and its children may use, excluding swap."""
     limits = [
         read_text_or_empty(each / name)
         for each in _groups(VERSION_2, process)
@@ -67,15 +67,17 @@ def available_memory_bytes(process: Path = SELF) -> int:
     ]
     for each in _groups("memory", process):
         limits.append(read_text_or_empty(each / "memory.limit_in_bytes"))
-        limits += re.findall(
-            r"hierarchical_memory_limit (\d+)", read_text_or_empty(each / "memory.stat")
-        )  # of unseen ones too
+        # includes ancestors that are not visible
+        limits += re.findall(r"hierarchical_memory_limit (\d+)", read_text_or_empty(each / "memory.stat"))
     machine = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     return min([machine, *(int(limit) for limit in limits if limit.isdigit())])
 
 
 def read_text_or_empty(file: Path) -> str:
-    """Nothing if it cannot be read: the uppermost group lacks most files, and none of them must keep a node down."""
+    """Return the file's text, or "" if it is unreadable.
+
+    The root cgroup lacks most files, and a missing file must not keep the node from starting.
+    """
     try:
         return file.read_text(errors="surrogateescape").strip()
     except OSError:

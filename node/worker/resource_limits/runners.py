@@ -1,11 +1,10 @@
-"""The tasks of a pool that have a size, and their runners.
+"""Manages the tasks of a pool that declare `resources`, and their dedicated runners.
 
-    task ──► waits for room ──► its runner starts ──► runs ──► all its processes are gone ──► outcome
+    task ──► waits for capacity ──► its runner starts ──► runs ──► all its processes exit ──► outcome
 
-A runner serves one attempt: no memory, child or file in memory of one step is there for the next to be charged with.
-The leader sends only what there is room for; what comes beyond that waits, first come first served, and so does what
-finds a runner starting on each processor. While a runner has its task, that is the pool's business, as with shared
-runners.
+A runner serves one attempt, so that no step is charged for the memory, child processes or in-memory files of another.
+The leader sends only tasks that fit. Any excess waits in arrival order, as do tasks that arrive while every CPU is busy
+starting a runner. Once a runner has its task, the pool handles it like a task in a shared runner.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ from node.worker.supervision.supervisor import LostRunner, RunnerSlot, Superviso
 log = logging.getLogger("thaiyyal.worker")
 
 CHECK_INTERVAL_S: Final = 0.25
-_CLEANUP_RETRY_S: Final = 0.02  # between two looks at processes that were killed
+_CLEANUP_RETRY_S: Final = 0.02  # interval between checks that killed processes have exited
 _PACKAGE_STEP_ERROR: Final = (
     "steps of packages run in the host of their package, which they share: take `resources` out of the policy"
 )
@@ -44,19 +43,19 @@ _PACKAGE_STEP_ERROR: Final = (
 
 @dataclass(slots=True, eq=False)
 class LimitedRun:
-    """A runner that was started for a task, until its processes are gone."""
+    """Tracks the runner of one task, from its start until all of its processes have exited."""
 
     dispatch: Dispatch
     limits: RunnerLimits
-    profile: SandboxProfile | None  # by the rules at its start; None: it has no wall
+    profile: SandboxProfile | None  # the sandbox profile at its start, or None without a sandbox
     handle: DedicatedRunner | SandboxedRunner
     is_waiting: bool = True  # the task waits for it to be ready
     started_at: float = 0.0  # when it got the task
-    outcome: TaskOutcome | None = None  # that waits for the end of its processes
+    outcome: TaskOutcome | None = None  # deferred until its processes have exited
 
 
 class LimitedRunners:
-    """Owner of these runners, and of the tasks that wait for one."""
+    """Owns the resource-limited runners and the tasks that wait for one."""
 
     def __init__(
         self,
@@ -70,10 +69,13 @@ class LimitedRunners:
         finish: Callable[[Dispatch, TaskOutcome], None],
         heartbeat: Callable[[TaskHeartbeat], None],
     ) -> None:
-        """`shared`: all other runners. `heartbeat`: for tasks that wait for their runner, as they cannot give one."""
+        """Create the manager. `shared` returns all other runners.
+
+        `heartbeat` is called on behalf of the tasks that wait for a runner, which cannot send their own.
+        """
         self.runners_started = self.runners_lost = 0
         self.runs: Final[dict[Dispatch, LimitedRun]] = {}
-        self.waiting: Final[dict[Dispatch, ResourceSize]] = {}  # for room or their turn, longest wait first
+        self.waiting: Final[dict[Dispatch, ResourceSize]] = {}  # waiting to start, oldest first
         self._settings = replace(settings, address_space_bytes_max=resource.RLIM_INFINITY)
         self._limiter = limiter
         self._sandboxes = sandboxes
@@ -83,7 +85,7 @@ class LimitedRunners:
         self._finish = finish
         self._heartbeat = heartbeat
         self._run_by_runner: dict[RunnerSlot, LimitedRun] = {}
-        self._next_start_at = 0.0  # after a start that failed: its task may be back at once
+        self._next_start_at = 0.0  # Delay after a failed start, because the task may come back immediately.
         self._is_closing = False
         self._timer: asyncio.TimerHandle | None = None
         self._runner_exited = asyncio.Event()
@@ -100,13 +102,13 @@ class LimitedRunners:
             await self._runner_exited.wait()
 
     def runners(self) -> list[RunnerSlot]:
-        """Those that start or end too."""
+        """Return all runners, including those that are starting or exiting."""
         return list(self._run_by_runner)
 
     # ---- tasks
 
     def take(self, dispatch: Dispatch) -> None:
-        """Its plan is known, and it has its secrets. It waits here, or has its outcome."""
+        """Queue a task that has its plan and secrets, or finish it if it cannot run here."""
         size, offered = dispatch.frame.size, self._limiter.offer.size
         assert size is not None
         assert dispatch.profile is not None
@@ -123,7 +125,7 @@ class LimitedRunners:
             self._start_what_fits()
 
     def forget(self, dispatch: Dispatch) -> bool:
-        """The task waits here no more; False if it did not."""
+        """Remove a waiting task. Return False if it was not waiting."""
         if self.waiting.pop(dispatch, None) is not None:
             return True
         run = self.runs.get(dispatch)
@@ -133,17 +135,23 @@ class LimitedRunners:
         return True
 
     def needs_plan(self, plan_hash: bytes) -> bool:
-        """Is a runner yet to get it? Without it the task would need another one, and might never begin."""
+        """Return whether a waiting task still needs this plan.
+
+        If the plan were evicted, the task would need another runner, and might never start.
+        """
         waiting = (*self.waiting, *(run.dispatch for run in self.runs.values() if run.is_waiting))
         return any(each.frame.task.plan_hash == plan_hash for each in waiting)
 
     def has_ended(self, dispatch: Dispatch) -> bool:
-        """Does only the telling of its outcome wait?"""
+        """Return whether the task has an outcome that only waits for its processes to exit."""
         run = self.runs.get(dispatch)
         return run is not None and run.outcome is not None
 
     def defer_outcome(self, dispatch: Dispatch, outcome: TaskOutcome) -> bool:
-        """True: the task has processes. They are ended, and then `finish` gets the outcome again."""
+        """Defer the outcome if the task has processes, and return whether it was deferred.
+
+        The processes are killed, and `finish` is called again once they have exited.
+        """
         self.forget(dispatch)
         run = self.runs.get(dispatch)
         if run is not None:
@@ -220,14 +228,14 @@ class LimitedRunners:
         self._deprioritize_shared()
         self._start_what_fits()
 
-    # ---- what runners say (SupervisorEvents)
+    # ---- runner events (SupervisorEvents)
 
     def on_ready(self, runner: RunnerSlot) -> None:
         run = self._run_by_runner[runner]
         dispatch = run.dispatch
         if not run.is_waiting or not runner.can_be_used:
             return
-        if self._sandboxes.profile_for(dispatch) != run.profile:  # the rules have changed while it started
+        if self._sandboxes.profile_for(dispatch) != run.profile:  # The policies changed during startup.
             run.handle.end()
             return
         run.is_waiting = False
@@ -249,7 +257,8 @@ class LimitedRunners:
     def on_message(self, runner: RunnerSlot, message: FromRunner) -> None:
         self._pool.on_message(runner, message)
         run = self._run_by_runner[runner]
-        if not runner.tasks and not run.is_waiting:  # given back too: it comes again, for another runner
+        # This includes a returned task, which will get a new runner.
+        if not runner.tasks and not run.is_waiting:
             run.handle.end()
 
     def on_garbage(self, runner: RunnerSlot, reason: str) -> None:
@@ -261,11 +270,11 @@ class LimitedRunners:
     def on_lost(self, lost: LostRunner) -> None:
         self._pool.on_lost(lost)
 
-    # ---- the end
+    # ---- cleanup
 
     def _on_exit(self, handle: DedicatedRunner | SandboxedRunner, lost: LostRunner, failure: str) -> None:
         run = self._run_by_runner[handle.runner]
-        self.on_lost(lost)  # its task is with no runner from here on
+        self.on_lost(lost)  # This detaches the task from the runner.
         self._clean_up(run, lost, failure)
 
     def _clean_up(self, run: LimitedRun, lost: LostRunner, failure: str) -> None:
@@ -293,7 +302,7 @@ class LimitedRunners:
 
 
 def _has_succeeded(outcome: TaskOutcome | None) -> bool:
-    """Work that is done is not thrown away for what its children did afterwards."""
+    """Return whether the task succeeded. Its result then stands, whatever its children did later."""
     return outcome is not None and outcome.result is not None and _result_of(outcome.result).error is None
 
 
@@ -307,7 +316,7 @@ def _out_of_memory(run: LimitedRun) -> TaskOutcome:
 
 
 def _with_measured_usage(measured: MeasuredRunnerUsage, run: LimitedRun, outcome: TaskOutcome) -> TaskOutcome:
-    """The outcome with what the node has measured, in place of what the runner says of itself."""
+    """Return the outcome with the node's measurements in place of the usage that the runner reported."""
     if outcome.result is None:
         if not measured.is_victim or outcome.lost is None or outcome.lost.code != "out_of_memory":
             return outcome

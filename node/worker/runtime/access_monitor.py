@@ -1,10 +1,12 @@
-"""Inside a runner: what Python steps look up and connect to, and where they fail to write, is told to the node.
+"""Reports the DNS lookups, connections and failed writes of Python steps from a runner to its node.
 
-Hints, which decide nothing (hints.py). Without walls a step passes no door; behind them a port that no rule names has
-no listener, an unknown name no port, and a read-only folder nobody to ask.
+These reports are only hints, and decide nothing (node/worker/broker/access_hints.py). They cover what the node cannot
+see. Without a sandbox, connections do not pass through the node. In a sandbox, a port that no policy names has no
+listener, a DNS query has no port, and a write to a read-only directory just fails.
 
-The functions that connect are wrapped, so a step that calls none pays nothing. An audit hook would be called for every
-`id()`, `open()` and import, and misses uvloop, which resolves and connects in C. Any thread may come here.
+The connecting functions are wrapped, so steps that do not call them pay nothing. A Python audit hook would run for
+every `id()`, `open()` and import, and would miss uvloop, which resolves and connects in C. The wrappers may run on any
+thread.
 """
 
 from __future__ import annotations
@@ -26,21 +28,21 @@ from node.worker.messages import access_hint_chars_max
 from node.worker.python_steps.user_steps import current_attempt
 from node.worker.runtime.attempts import RunningAttempt, printable
 
-_REMEMBERED_MAX: Final = 4096  # addresses, and ports; then they are learned anew
+_REMEMBERED_MAX: Final = 4096  # addresses or ports; beyond that, the cache is cleared
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1", "0.0.0.0", "::", ""})  # noqa: S104 - nothing is bound
 _SANDBOX_ERRNOS: Final = frozenset({errno.EROFS, errno.EACCES, errno.ENOENT})
-_IGNORED_FOLDERS: Final = ("/proc/", "/sys/", "/dev/")  # no rule opens these
+_IGNORED_FOLDERS: Final = ("/proc/", "/sys/", "/dev/")  # No policy can make these writable.
 _ATTEMPT_ATTRIBUTE: Final = "_thaiyyal_attempt"
-"""Attribute of a thread: threads have no context of whoever starts them."""
+"""The thread attribute that refers to its attempt, because threads do not inherit context variables."""
 
 _names: Final[dict[tuple[str, str], str]] = {}
-"""By tenant and address, the name that has led there last: libraries keep addresses for longer than an attempt."""
+"""The host name that last resolved to each (tenant, address). Libraries cache addresses across attempts."""
 _own_ports: Final[set[int]] = set()
-"""That steps have bound: who connects there stays in the runner."""
+"""The ports that steps have bound. Loopback connections to them stay inside the runner."""
 
 
 def install_access_monitor(*, is_sandboxed: bool) -> None:
-    """To be called once, before the user's modules are loaded: these may take the functions for themselves."""
+    """Install the wrappers. Call once, before user modules can import the original functions."""
     replaced: list[tuple[Any, str, Callable[[Any], Any]]] = [
         (socket, "getaddrinfo", _getaddrinfo),
         (socket, "gethostbyname", _gethostbyname),
@@ -58,7 +60,7 @@ def install_access_monitor(*, is_sandboxed: bool) -> None:
 
 
 class MonitoredEventLoop(EventLoop):
-    """The loop of async steps."""
+    """An event loop that reports the lookups and connections of async steps."""
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
         _on_lookup(host, port, options.get("type", 0), options.get("flags", 0))
@@ -76,11 +78,11 @@ class MonitoredEventLoop(EventLoop):
         await super().sock_connect(sock, address)
 
 
-# ---- who asks ----------------------------------------------------------------------------------------------------
+# ---- finding the attempt -----------------------------------------------------------------------------------
 
 
 def find_current_attempt() -> RunningAttempt | None:
-    """For which this code runs, or this thread was set to work."""
+    """Return the attempt of the current context, or else the one that gave this thread its work."""
     attempt: object = current_attempt.get(None)
     if attempt is None:
         known = getattr(threading.current_thread(), _ATTEMPT_ATTRIBUTE, None)
@@ -89,7 +91,10 @@ def find_current_attempt() -> RunningAttempt | None:
 
 
 def _monitored_attempt() -> RunningAttempt | None:
-    """The same; None for an `http` step, which asks the door itself and is the last of its task."""
+    """Return the current attempt if it is in a Python step.
+
+    An `http` step contacts the access broker directly, and is the last step of its task.
+    """
     attempt = find_current_attempt()
     if attempt is not None and not attempt.calls and attempt.step in attempt.kind.python_steps:
         return attempt
@@ -168,7 +173,7 @@ def _bind(bind: Any) -> Any:
 
 
 def _on_lookup(host: object, port: object, kind: int, flags: int) -> None:
-    """With a port it is as good as a connection: psycopg looks up in Python, and connects in C."""
+    """Report a lookup with a port as a connection, because psycopg resolves in Python but connects in C."""
     if kind in (0, socket.SOCK_STREAM) and isinstance(flags, int) and not flags & socket.AI_PASSIVE:
         _on_connect((host, port), is_looked_up=True)
 
@@ -204,7 +209,7 @@ def _text(given: object) -> str:
 
 
 def _port(given: object) -> int:
-    """0 for what is none."""
+    """Return the port for a number or service name, or 0 if it is invalid."""
     if isinstance(given, int):
         return int(given) if 0 < given < 65536 else 0
     text = _text(given)
@@ -214,7 +219,7 @@ def _port(given: object) -> int:
         return 0
 
 
-# ---- writes. As `partial`, a function that is kept in a class becomes no method, as the built-in ones do not. -------
+# ---- writes (`partial` keeps a wrapper from binding as a method, just like a built-in) ---------------------
 
 
 def _open(original: Any) -> Any:
@@ -252,7 +257,6 @@ def _failed_to_write(error: OSError, path: Any, folder_of: Callable[[str], str])
         return
     while not os.path.exists(existing) and existing.strip("/"):
         existing = os.path.dirname(existing)
-    if (
-        os.statvfs(existing).f_flag & os.ST_RDONLY
-    ):  # else it is an error as anywhere, such as a folder not made yet
+    # Otherwise it is an ordinary error, such as a missing directory.
+    if os.statvfs(existing).f_flag & os.ST_RDONLY:
         _report_hint(attempt, "write", folder)

@@ -1,4 +1,4 @@
-"""Inside a runner: the query of an `analytics` step is taken to the door of the node, which has the tables asked."""
+"""Sends the query of an `analytics` step from the runner to the node's access broker."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from thaiyyal.step_types import StepFailed
 
 
 async def run_analytics_query(step: str, query: Mapping[str, Any]) -> Mapping[str, Any]:
-    """See `Services.ask_tables`. The answer is read here, and not on the node's event loop."""
+    """Implement `Services.run_analytics_query`. The response is parsed here to spare the node's event loop."""
     attempt = current_attempt.get()
     attempt.step = step
     try:

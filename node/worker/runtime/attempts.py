@@ -1,6 +1,6 @@
-"""Inside a runner: one attempt while it runs, what it reports, and the way out to the node.
+"""The state of a running attempt inside a runner, and the reports that it sends to the node.
 
-Any thread may report; the way out is one socket behind one lock.
+Any thread may report. All reports go through one socket, which is guarded by a lock.
 """
 
 from __future__ import annotations
@@ -45,15 +45,15 @@ from node.worker.runtime.segment_executor import LoadedPlan
 from thaiyyal.contract.meters import add_metered
 from thaiyyal.step_types import StepFailed
 
-HEARTBEAT_INTERVAL_S: Final = 0.05  # heartbeats that come faster are merged: the newest details win
-FIELD_BYTES_MAX: Final = 1024  # of one field of a log line
-IO_THREAD: Final = "io"  # the name of the one with the event loop
+HEARTBEAT_INTERVAL_S: Final = 0.05  # Faster heartbeats are merged, and the latest details win.
+FIELD_BYTES_MAX: Final = 1024  # per field of a log line
+IO_THREAD: Final = "io"  # name of the thread that runs the event loop
 
 _wait_lock: Final = threading.Lock()
 
 
 class RunnerOutbox:
-    """The socket to the node. When the node is gone there is nothing left to do: the process ends."""
+    """The runner's socket to its node. The process exits if the node is gone."""
 
     def __init__(self, outbox: socket.socket) -> None:
         self._socket = outbox
@@ -61,7 +61,7 @@ class RunnerOutbox:
         self.broker_client: Final = BrokerClient(self.send)
 
     def send(self, message: FromRunner) -> None:
-        """Blocks while the node does not read."""
+        """Send a message. Blocks while the node is not reading."""
         frame = encode_frame(message)
         try:
             with self._lock:
@@ -71,7 +71,7 @@ class RunnerOutbox:
 
 
 class RunningAttempt:
-    """One task that this runner has, from when it was read to its result."""
+    """One task in this runner, from its arrival until its result is sent."""
 
     __slots__ = (
         "__weakref__",
@@ -122,43 +122,47 @@ class RunningAttempt:
         self.task = task
         self.loaded = loaded
         self.kind = loaded.kinds[task.segment]
-        self.step = self.kind.step_id  # the last one, unless one of the user's runs before it
+        self.step = self.kind.step_id  # The segment's last step, unless an earlier Python step is running.
         self.cancelled = False
         self.is_write_cancelled = False  # The write may finish, but must not start.
-        self.has_egress_policy = False  # its `http` step has to ask the door
+        self.has_egress_policy = False  # Its `http` step needs permission from the access broker.
         self.is_over = False
-        self.sockets: dict[int, str] = {}  # behind a wall: descriptors that it has connected, and their marks
-        self.calls = 0  # requests that it has made
+        # In a sandbox: the descriptors that it has connected, and their source address tags.
+        self.sockets: dict[int, str] = {}
+        self.calls = 0  # number of outgoing requests
         self.meters: dict[str, float] = {}
-        self.stop: ToStop | None = None  # once the node asked for its end
-        self.interrupted: ToStop | None = None  # … and it waited for a secret then
-        self.is_deferred = False  # a step that may be repeated has not got a secret in time
+        self.stop: ToStop | None = None  # set when the node requests a stop
+        self.interrupted: ToStop | None = None  # set if that stop interrupted a wait for a secret
+        self.is_deferred = False  # A repeatable step did not get a secret in time.
         self._outbox = outbox
         self._settings = settings
         self._log_bytes_left = settings.log_bytes_per_attempt_max
         self._seen: tuple[FromAccessHint, ...] = ()
         self._heartbeat_at = 0.0
         self._heartbeat_merged: bytes | None = None
-        self._waits = 0  # for secrets, under way
+        self._waits = 0  # number of current waits for secrets
         self._waits_since = self._waited_s = 0.0
 
     @property
     def is_late(self) -> bool:
-        """Must it not start any more? To be asked right before it does: this process may have stood still."""
+        """Whether the attempt may no longer start.
+
+        Check this immediately before starting, because the process may have been paused.
+        """
         return self.is_write_cancelled or clocks.elapsed() >= self.start_by
 
     def ask(self, step: str, what: BrokerRequestKind, thing: str) -> Any:
-        """Wait for something that the door gives. Raises StepFailed (of thaiyyal)."""
+        """Request a resource from the access broker, and block for it. Raises the SDK's `StepFailed`."""
         return self._outbox.broker_client.request_resource(self.ticket, step, what, thing).result()
 
     async def await_answer(self, step: str, what: BrokerRequestKind, thing: str) -> Any:
-        """The same, while others go on."""
+        """Request a resource from the access broker without blocking the event loop."""
         return await asyncio.wrap_future(
             self._outbox.broker_client.request_resource(self.ticket, step, what, thing)
         )
 
     def secret(self, step: str, name: str) -> Any:
-        """Wait for one; from here on it is taken out of all that the attempt leaves behind. Raises StepFailed."""
+        """Fetch a secret, and redact it from the attempt's later output. Blocks. Raises `StepFailed`."""
         is_urgent = self.kind.is_io and threading.current_thread().name == IO_THREAD
         with self._waiting(step):
             value = self._outbox.broker_client.request_resource(
@@ -168,7 +172,7 @@ class RunningAttempt:
         return value
 
     async def await_secret(self, step: str, name: str) -> Any:
-        """The same, while others go on."""
+        """Fetch a secret like `secret`, without blocking the event loop."""
         with self._waiting(step):
             value = await asyncio.wrap_future(
                 self._outbox.broker_client.request_resource(self.ticket, step, "secret", name)
@@ -200,20 +204,20 @@ class RunningAttempt:
 
     @property
     def waited_s(self) -> float:
-        """For secrets: it does not count against the time limit."""
+        """The time spent waiting for secrets, which does not count against the time limit."""
         with _wait_lock:
             return self._waited_s + (clocks.awake() - self._waits_since if self._waits else 0.0)
 
     def hide(self, name: str, value: Any) -> None:
-        """From here on it is taken out of all that the attempt leaves behind."""
+        """Redact this secret from all later output of the attempt."""
         self.access.hide(name, value)
 
     def hide_token(self, token: str) -> None:
-        """The same for a token of its own."""
+        """Redact this workload identity token from all later output of the attempt."""
         self.access.hide_token(token)
 
     def last_heartbeat(self) -> bytes | None:
-        """Details of the last one of the attempt before. Raises SealBroken."""
+        """Return the details of the previous attempt's last heartbeat. Raises `DecryptionFailed`."""
         details = self.task.heartbeat
         return None if details is None else self.access.decrypt_value(details)
 
@@ -228,17 +232,23 @@ class RunningAttempt:
         self._outbox.send(FromHeartbeat(self.ticket, details))
 
     def report_merged_heartbeat(self) -> None:
-        """What the last interval held back; before a failure is reported, for the next attempt to have it."""
+        """Send the heartbeat that throttling delayed.
+
+        Call this before reporting a failure, so that the next attempt gets the latest details.
+        """
         if self._heartbeat_merged is not None:
             self._outbox.send(FromHeartbeat(self.ticket, self._heartbeat_merged))
             self._heartbeat_merged = None
 
     def report_metered(self, name: str, amount: float) -> None:
-        """It leaves with the result. Raises StepFailed (of thaiyyal)."""
+        """Add to a meter, which is sent with the result. Raises the SDK's `StepFailed`."""
         add_metered(self.meters, name, amount)
 
     def report_request(self, request: HttpRequest, response: HttpResponse | None) -> None:
-        """For the span of the present step, if it is told. None: there was no answer."""
+        """Report an HTTP request for the current step's span, if the trace is sampled.
+
+        `response` is None if no response arrived.
+        """
         if not is_sampled(self.task.trace):
             return
         response = response or HttpResponse(0, {}, b"")
@@ -252,12 +262,12 @@ class RunningAttempt:
         self._outbox.send(FromHttpRequest(self.ticket, self.step, attributes))
 
     def record_connection(self, host: str) -> None:
-        """The present step does: whoever is erased learns where their data went."""
+        """Record that the current step connects to `host`, so that an erasure can report where data went."""
         if self.access.classifier is not None:
             self.access.classifier.record_connection(self.step, host)
 
     def report_seen(self, action: Literal["connect", "write"], thing: str, port: int) -> None:
-        """A hint about the present step, once."""
+        """Send an access hint about the current step, unless it was sent before."""
         if action == "connect":
             self.record_connection(thing)
         seen = FromAccessHint(self.ticket, self.step, action, thing, port)
@@ -266,7 +276,7 @@ class RunningAttempt:
             self._outbox.send(seen)
 
     def report_log(self, stream: Stream, text: str, fields: Mapping[str, Any], step: str = "") -> None:
-        """`step`: which has said it, if that is not the present one."""
+        """Send a log line. `step` names the step that wrote it, if that is not the current step."""
         if self._log_bytes_left <= 0:
             return
         text = self.access.redacted(text)[: self._settings.log_line_bytes_max]
@@ -287,12 +297,12 @@ def _plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def printable(text: str) -> str:
-    """The text as UTF-8 can carry it."""
+    """Return the text with the characters that UTF-8 cannot encode replaced."""
     return text if text.isascii() else text.encode("utf-8", "replace").decode()
 
 
 class AttemptStream(io.TextIOBase):
-    """Stands in for sys.stdout or sys.stderr: whole lines become log lines of the attempt that printed them."""
+    """Replaces `sys.stdout` or `sys.stderr`, and turns printed lines into log lines of their attempt."""
 
     def __init__(
         self, stream: Literal["stdout", "stderr"], outbox: RunnerOutbox, line_bytes_max: int
@@ -325,10 +335,10 @@ class AttemptStream(io.TextIOBase):
         return len(text)
 
     def flush(self) -> None:
-        """Nothing: a line that is not complete waits for its end, or for the end of its attempt."""
+        """Do nothing. A partial line is buffered until its newline or the end of its attempt."""
 
     def end_line(self) -> None:
-        """The attempt is over: what it printed without a newline at the end is a line too."""
+        """Report the buffered partial line. Called when the attempt ends."""
         rest = self._pending.get()
         if rest:
             self._pending.set("")
@@ -343,7 +353,7 @@ class AttemptStream(io.TextIOBase):
 
 
 class AttemptHandler(logging.Handler):
-    """What steps say through `logging` becomes lines of their attempt, with level, logger and the record's fields."""
+    """Turns `logging` records into log lines of the attempt, with their level, logger and fields."""
 
     def emit(self, record: logging.LogRecord) -> None:
         attempt: CurrentAttempt | None = current_attempt.get(None)
@@ -354,23 +364,22 @@ class AttemptHandler(logging.Handler):
                     print(text, file=sys.stderr)
                 return
             fields = {"level": record.levelname.lower(), "logger": record.name, **extra_fields_of(record)}
-            is_of_log_step = record.name == "workflow.step"  # it may stand anywhere in its segment
+            is_of_log_step = record.name == "workflow.step"  # A `log` step can be anywhere in its segment.
             attempt.report_log(
                 "log", text, fields, str(getattr(record, "step_id", "")) if is_of_log_step else ""
             )
-        except (
-            Exception
-        ):  # a step's own objects may fail to be text: that is the step's to see, not to die of
+        # Formatting a step's objects can fail. Report that without failing the step.
+        except Exception:
             self.handleError(record)
 
 
 def capture_logging() -> None:
-    """To be called before the user's modules are loaded: a `basicConfig` in them then changes nothing."""
+    """Install `AttemptHandler`. Call before loading user modules, so that their `basicConfig` is a no-op."""
     logging.basicConfig(level=logging.INFO, handlers=[AttemptHandler()], format="%(message)s")
 
 
 def capture_output(outbox: RunnerOutbox, line_bytes_max: int) -> tuple[AttemptStream, AttemptStream]:
-    """Replace sys.stdout and sys.stderr; what C code writes to the descriptors goes through the node's pipes."""
+    """Replace `sys.stdout` and `sys.stderr`. Output of C code still goes through the node's pipes."""
     streams = (
         AttemptStream("stdout", outbox, line_bytes_max),
         AttemptStream("stderr", outbox, line_bytes_max),

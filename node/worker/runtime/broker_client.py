@@ -1,4 +1,7 @@
-"""Inside a runner: what steps ask the door of their node, and the answers. Any thread may ask; the reader answers."""
+"""Sends the requests of steps from a runner to the node's access broker.
+
+Any thread may send a request. The runner's reader thread delivers the responses.
+"""
 
 from __future__ import annotations
 
@@ -23,18 +26,21 @@ class SecretWaitInterrupted(Exception):
 
 
 class BrokerClient:
-    """The questions that are under way."""
+    """Tracks a runner's pending requests to its node."""
 
     def __init__(self, send: Callable[[FromRunner], None]) -> None:
         self._send = send
         self._numbers = itertools.count(1)
         self._pending: dict[int, Future[Any]] = {}
-        self._secret_requests: dict[int, int] = {}  # number -> ticket
+        self._secret_requests: dict[int, int] = {}  # request number -> ticket
 
     def request_resource(
         self, ticket: int, step: str, what: BrokerRequestKind, resource: str, is_urgent: bool = False
     ) -> Future[Any]:
-        """Its result is what the step gets, or raises StepFailed. The node answers every question."""
+        """Request a resource for a step. The node responds to every request.
+
+        The returned future yields the value or raises `StepFailed`.
+        """
 
         def build_message(number: int) -> FromBrokerRequest:
             if what == "secret":
@@ -44,22 +50,26 @@ class BrokerClient:
         return self.request(build_message)
 
     def request(self, build_message: Callable[[int], FromRunner]) -> Future[Any]:
-        """The same for any message that is answered by its number."""
+        """Send any numbered request, and return a future for its response."""
         number = next(self._numbers)
         response = self._pending[number] = Future[Any]()
-        response.set_running_or_notify_cancel()  # whoever waits may give up; the answer comes all the same
+        # Prevent cancellation: the response arrives even if the caller stops waiting.
+        response.set_running_or_notify_cancel()
         self._send(build_message(number))
         return response
 
     def interrupt_secret_waits(self, stop: ToStop) -> None:
-        """A store may be away for long, and a step that waits for it cannot look whether it is cancelled."""
+        """Fail the pending secret requests of a task that is being stopped.
+
+        A secret store can be down for a long time, and a step that waits for it cannot check for cancellation.
+        """
         for number, ticket in self._secret_requests.copy().items():
             if ticket == stop.ticket:
                 del self._secret_requests[number]
                 self._pending.pop(number).set_exception(SecretWaitInterrupted(stop))
 
     def on_response(self, message: ToResponse) -> None:
-        """The node has spoken."""
+        """Resolve the future of the request that the node responded to."""
         response = self._pending.pop(message.number, None)
         self._secret_requests.pop(message.number, None)
         if response is None:

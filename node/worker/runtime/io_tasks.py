@@ -1,7 +1,7 @@
-"""Inside a runner: tasks that wait for I/O, many at once, on an event loop in a thread of its own.
+"""Runs a runner's I/O tasks concurrently, on an event loop in a separate thread.
 
-The loop starts with the first such task, so a runner that only computes never pays for it. Everything in `IoTasks` but
-`start` and `request_stop` runs on the loop's thread.
+The loop starts with the first I/O task, so a runner that only computes never pays for it. All methods of `IoTasks`
+except `start` and `request_stop` run on the loop's thread.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _T = TypeVar("_T")
 
 RunSegment = Callable[[RunningAttempt], Awaitable[SegmentResult]]
 FinishedCallback = Callable[[RunningAttempt, SegmentResult | BaseException, int, int], None]
-"""(attempt, result or what the segment raised, wall µs, CPU µs)"""
+"""A callback that receives (attempt, result or exception, elapsed µs, CPU µs)."""
 
 
 @dataclass(slots=True)
@@ -35,8 +35,8 @@ class _IoTask:
     attempt: RunningAttempt
     background: asyncio.Task[None] | None = None
     wall_timer: asyncio.TimerHandle | None = None
-    has_started: bool = False  # its coroutine had its first turn
-    cpu_ns: int = 0  # of its turns so far
+    has_started: bool = False  # Its coroutine has run at least once.
+    cpu_ns: int = 0  # CPU time used so far
 
 
 class IoTasks:
@@ -67,14 +67,14 @@ class IoTasks:
         self._flush_is_scheduled = False
 
     def start(self, attempts: list[RunningAttempt]) -> None:
-        """Begin these; from any thread."""
+        """Start the attempts. May be called from any thread."""
         if self._loop is None:
             self._loop = self._new_event_loop()
             threading.Thread(target=self._loop.run_forever, name=IO_THREAD, daemon=True).start()
         self._loop.call_soon_threadsafe(self._start, attempts)
 
     def request_stop(self, stop: ToStop) -> None:
-        """Cancel a task that was given to `start`, or do nothing if it has ended; from any thread."""
+        """Cancel a task that was passed to `start`, unless it has ended. May be called from any thread."""
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._stop, stop)
 
@@ -124,7 +124,7 @@ class IoTasks:
         self._flush()
 
     def _on_timeout(self, task: _IoTask, stop: ToStop, granted_s: float) -> None:
-        """Unless it has waited for secrets longer than it was granted so far."""
+        """Stop the task, or extend its deadline if it has waited for secrets longer than `granted_s`."""
         more_s = task.attempt.waited_s - granted_s
         if more_s <= 0:
             self._stop(stop)
@@ -140,7 +140,7 @@ class IoTasks:
         task.attempt.stop = stop
         task.attempt.cancelled = True
         task.background.cancel()
-        if not task.has_started:  # then its coroutine never runs, and cannot report its end
+        if not task.has_started:  # The coroutine will never run, so it cannot report its own end.
             self._end(task, asyncio.CancelledError(), 0)
             return
         asyncio.get_running_loop().call_later(self._stop_grace_s, self._check_stopped, stop.ticket)
@@ -156,9 +156,9 @@ _EXTENSION_S_MIN: Final = 0.05
 
 @types.coroutine
 def _metered(coroutine: Coroutine[Any, Any, _T], task: _IoTask, words: memoryview) -> Generator[Any, Any, _T]:
-    """Await the coroutine; while one of its turns is under way the shared page says so, and its CPU time is summed.
+    """Await the coroutine, add up its CPU time, and show its ticket on the shared page while it runs.
 
-    That is how the node knows which task blocks the loop.
+    The node reads that ticket to find out which task is blocking the loop.
     """
     ticket = task.attempt.ticket
     sent: Any = None
@@ -177,5 +177,5 @@ def _metered(coroutine: Coroutine[Any, Any, _T], task: _IoTask, words: memoryvie
         sent = thrown = None
         try:
             sent = yield awaited
-        except BaseException as error:  # cancellation above all: it belongs to the coroutine
+        except BaseException as error:  # Pass it on to the coroutine. This is usually a cancellation.
             thrown = error

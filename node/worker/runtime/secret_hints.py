@@ -1,7 +1,7 @@
-"""Inside a runner: which secrets a step on the event loop will probably ask for by `ctx.secret`.
+"""Guesses which secrets an async step will request with `ctx.secret`, so that the node can prefetch them.
 
-It cannot wait there, as all others would with it; so its node fetches these before it starts. A guess: one that is
-wrong costs a read at a store that the rules allow, and one that is missing a moment of the loop.
+Waiting for a secret on the event loop would block all other tasks. A wrong guess costs one read from a store, and only
+if the policies allow it. A missed secret blocks the loop briefly.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _HINTS_MAX: Final = 256
 
 
 def secret_hints(steps: Iterable[Step]) -> tuple[tuple[str, str], ...]:
-    """(step, text): the names that stand in the code and the data of functions that say `.secret` themselves."""
+    """Return (step, name) for the strings in the code and data of steps that use `.secret` directly."""
     return tuple(islice(((step.id, name) for step in steps for name in _candidate_names(step)), _HINTS_MAX))
 
 

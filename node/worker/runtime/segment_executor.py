@@ -1,4 +1,4 @@
-"""Inside a runner: definitions made into plans, and segments of them run."""
+"""Compiles definitions into plans and runs their segments, inside a runner."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from node.worker.python_steps.user_steps import from_result
 from node.worker.runtime.secret_hints import secret_hints
 
 NAMES_MAX: Final = 20
-"""Steps of a segment that are named in traces: one may have thousands that only compute."""
+"""The maximum number of a segment's steps that traces name. A segment can have thousands of pure steps."""
 
 
 class ResultLost(Exception):
@@ -57,21 +57,21 @@ class LoadedPlan:
 
     plan: Plan
     kinds: list[SegmentKind]
-    linked_approvals: LinkedApprovals | None = None  # where steps make links
+    linked_approvals: LinkedApprovals | None = None  # set if any step creates signed links
     hosted: Mapping[str, tuple[str, str]] = field(default_factory=dict)
-    """Id of each step of a package -> its type, and how many of its inputs that takes."""
+    """Maps the ID of each package step to its type and to how many of its inputs that type takes."""
 
     @cached_property
     def flows(self) -> tuple[StepFlow, ...]:
-        """What its steps read: found when a task with marked values comes."""
+        """The data flow of each step, computed for the first task that has classified values."""
         return flows_of(self.plan)
 
 
 class SegmentExecutor:
-    """Loads and runs with the services of this process."""
+    """Loads plans and runs their segments with the services of this process."""
 
     def __init__(self, services: Services, payloads: PayloadExchange | None = None) -> None:
-        """`payloads`: where values are that were cut out, and where big results go."""
+        """Create the executor. `payloads` loads offloaded values and stores large results."""
         self._services = services
         self._payloads = payloads
         self._step_types = {**LEVEL1, **services.step_types}
@@ -79,7 +79,7 @@ class SegmentExecutor:
     def load(
         self, plan_hash: bytes, definition: bytes, packages: Iterable[PackageDescription] = ()
     ) -> LoadedPlan:
-        """Raises DefinitionInvalid when the bytes are not what the hash names, or do not make a plan here."""
+        """Compile a definition. Raises `DefinitionInvalid` if its hash is wrong or it does not compile here."""
         if hashlib.sha256(definition).digest() != plan_hash:
             raise DefinitionInvalid("the definition does not have the hash by which it was asked for")
         registry, package_of = dict(self._step_types), dict[str, PackageDescription]()
@@ -131,7 +131,7 @@ class SegmentExecutor:
         return step.type == "task" or step.type in self._services.step_types
 
     def _secrets_of(self, steps: Iterable[Step]) -> list[str]:
-        """What the templates of these steps and of their named clients read."""
+        """Return the names of the secrets that the templates of these steps and their connections read."""
         found: set[str] = set()
         for step in steps:
             if isinstance(step.data, StepData):
@@ -140,7 +140,7 @@ class SegmentExecutor:
         return sorted(found)
 
     def _reads_of(self, steps: Iterable[Step]) -> Iterator[tuple[str, str]]:
-        """(step, secret) of those that are known before a step runs."""
+        """Yield (step, secret) for the secret reads that are known before the step runs."""
         for step in steps:
             if isinstance(step.data, StepData):
                 names, client = step.data.secrets, step.data.get("client")
@@ -175,7 +175,7 @@ class SegmentExecutor:
         return replace(services, secrets=secrets, link=link)
 
     def _prepare_task(self, task: Task, access: TaskAccess) -> Task:
-        """The task with the values that its steps see."""
+        """Return the task with its offloaded values loaded and all values decrypted."""
         if self._payloads is not None:
             task = self._payloads.resolve_references(task)
         return access.decrypt_task(task)
@@ -183,7 +183,7 @@ class SegmentExecutor:
     def _prepare_result(
         self, result: SegmentResult, loaded: LoadedPlan, task: Task, access: TaskAccess
     ) -> SegmentResult:
-        """The result as it leaves this process."""
+        """Redact, encrypt and offload a result before it leaves this process. Raises `ResultLost`."""
         if result.spawn is not None:
             result = _with_item_keys(result, result.spawn, loaded.plan, task, access.tenant)
         try:
@@ -219,7 +219,7 @@ def _client_of(step: Step) -> str:
 
 
 def _make_link_function(links: LinkSigner, loaded: LoadedPlan, task: Task) -> SignedLinkFactory:
-    """`link(…)` for the steps of one task: a question in a loop is the one of their own item."""
+    """Return the `link(…)` function of a task. In a loop, it links to the current item's approval."""
 
     def link(name: str, to: str = "", /) -> str:
         approvals, step = loaded.linked_approvals, loaded.plan.segments[task.segment].steps[0]

@@ -1,4 +1,4 @@
-"""Inside a runner: what an attempt used, where it has to be looked for."""
+"""Measures the memory use and data sizes of an attempt, inside a runner."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ _STATUS_BYTES_MAX: Final = 4096
 
 
 def peak_memory_bytes() -> int:
-    """The most that this process had in memory since the last call, all of its steps together."""
+    """Return the peak resident memory of this process since the last call, across all of its steps."""
     try:
         status = _read("/proc/self/status")
         with open("/proc/self/clear_refs", "wb", buffering=0) as reset:
-            reset.write(b"5")  # the peak begins anew (proc(5))
+            reset.write(b"5")  # Reset the peak (proc(5)).
         at = status.index(_PEAK) + len(_PEAK)
         return int(status[at : status.index(b"kB", at)]) * 1024
-    except (OSError, ValueError):  # no such files here: the peak since the process began
+    except (OSError, ValueError):  # Without /proc, use the peak since the process started.
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
 
@@ -34,13 +34,13 @@ def _read(path: str) -> bytes:
 
 
 def full_size(value: bytes) -> int:
-    """Bytes of an encoded value, with those of the payloads that stand outside of it."""
+    """Return the size of an encoded value, including the offloaded payloads that it refers to."""
     if REFERENCE_MARKER not in value:
         return len(value)
     return len(value) + sum(reference.size for reference in find_references(value))
 
 
 def task_input_size(task: Task) -> int:
-    """Bytes of the values that a task came with: results before it, the execution's inputs, a loop's item."""
+    """Return the size of a task's values: upstream results, execution inputs, loop item and resume data."""
     values = (*task.inputs.values(), task.context, task.item, task.resume)
     return sum([full_size(value) for value in values if value])

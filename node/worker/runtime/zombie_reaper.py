@@ -1,9 +1,9 @@
-"""Children that a step has started and that nobody waits for: dead ones would stay in the process table as zombies for
-as long as the runner lives.
+"""Reaps the child processes that steps start and never wait for.
 
-An exit status belongs to whoever may still ask for it. So a child is buried by who started it where that can be
-(`subprocess`, `multiprocessing`, the event loop), and here only when no object of theirs stands for it, it was dead at
-two looks, and the event loop has turned in between.
+They would otherwise remain zombies for as long as the runner lives. An exit status must stay available to code that may
+still ask for it, so reaping is left to `subprocess`, `multiprocessing` or the event loop where possible. This module
+reaps a child only if none of their objects refers to it, it was a zombie in two consecutive scans, and the event loop
+ran between them.
 """
 
 from __future__ import annotations
@@ -24,24 +24,30 @@ SCAN_INTERVAL_S: Final = 1.0
 
 
 class RunnerZombieReaper:
-    """Of this process. `look` after a step; as long as there are children, a thread looks after them."""
+    """Reaps this process's zombies, in a thread that runs while there are children.
+
+    Call `check` after each step.
+    """
 
     def __init__(self) -> None:
         self._started: weakref.WeakSet[subprocess.Popen[Any]] = weakref.WeakSet()
-        self._dead: set[int] = set()  # at the last look, with nobody to ask for them
+        self._dead: set[int] = set()  # unclaimed zombies found by the last scan
         self._lock = threading.Lock()
         self._is_watched = False
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._loop_has_run = threading.Event()  # since the last look
+        self._loop_has_run = threading.Event()  # since the last scan
         self._loop_has_run.set()
 
     def defer_to_loop(self, loop: asyncio.AbstractEventLoop) -> None:
-        """It waits for the children that are started on it, which it can do only while no step blocks it. uvloop makes
-        them without `subprocess`, and never ends the wait for one whose status somebody else has taken."""
+        """Give `loop` a chance to reap its own children first.
+
+        The loop can do that only while no step blocks it. uvloop starts children without `subprocess`, and waits
+        forever for a child that someone else has reaped.
+        """
         self._loop = loop
 
     def track_subprocesses(self) -> None:
-        """From now on; before the user's modules are loaded."""
+        """Track every `Popen` that is created from now on. Call before loading user modules."""
         start: Callable[..., None] = subprocess.Popen.__init__
 
         @functools.wraps(start)
@@ -52,14 +58,14 @@ class RunnerZombieReaper:
         subprocess.Popen.__init__ = started  # type: ignore[method-assign, assignment]
 
     def check(self) -> None:
-        """Costs a system call when there are none."""
+        """Start the reaper thread if there are children. Costs one system call if there are none."""
         if not self._is_watched and has_children():
             with self._lock:
                 if not self._is_watched:
                     self._is_watched = True
                     try:
                         threading.Thread(target=self._watch, name="leftovers", daemon=True).start()
-                    except RuntimeError:  # they have used up the bound on processes: after a later step
+                    except RuntimeError:  # The process limit is reached. Try again after a later step.
                         self._is_watched = False
 
     def _watch(self) -> None:
@@ -69,8 +75,8 @@ class RunnerZombieReaper:
         self._is_watched = False
 
     def reap(self) -> None:
-        """One look."""
-        subprocess._cleanup()  # type: ignore[attr-defined]  # those whose Popen is gone; else the next Popen does it
+        """Scan for zombies once, and reap the unclaimed ones."""
+        subprocess._cleanup()  # type: ignore[attr-defined]  # reaps discarded Popen objects
         multiprocessing = sys.modules.get("multiprocessing")
         if multiprocessing is not None:
             multiprocessing.active_children()  # joins those that have ended
@@ -84,19 +90,19 @@ class RunnerZombieReaper:
         self._dead = dead - self._dead
         if self._loop is not None:
             self._loop_has_run.clear()
-            # The first call may come before the loop looks for the dead of the same turn, the second comes after it.
+            # The first callback may run before the loop reaps children in that iteration. The second runs after it.
             self._loop.call_soon_threadsafe(self._loop.call_soon, self._loop_has_run.set)
 
 
 def exit_if_forked(pid: int, error: BaseException | None) -> None:
-    """At the end of a step that began in process `pid`: a child that it has forked must not go on as the runner."""
+    """Exit if this is a fork of process `pid`, so that a step's child does not continue as the runner."""
     if os.getpid() != pid:
         status = error.code if isinstance(error, SystemExit) else error
         os._exit(status & 255 if isinstance(status, int) else int(status is not None))
 
 
 def has_children() -> bool:
-    """Living or dead ones."""
+    """Return whether this process has any children, including zombies."""
     try:
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:

@@ -1,8 +1,9 @@
-"""Walls: runners in namespaces of their own, for the Python steps of tenants that have rules about connections.
+"""The sandbox: runners in their own namespaces, for the Python steps of tenants with an egress policy.
 
-Read `runners.py` first (which task goes to which walled runner), then `turns.py` (who gets a place when there are too
-few). `wall.py` builds the command: `launch.py` makes the network, bubblewrap all the rest, from `view.py` (what is
-there to read), `folders.py` (to write) and `system_calls.py`. `inside.py` is what a runner does differently behind a
-wall; `hatch.py` takes its sockets, `values.py` serves it big values. What arrives at those sockets is not decided here,
-but in `node/worker/connections/`.
+- `runners.py` (read this first) routes tasks to sandboxed runners, and `sandboxed_runner.py` manages one of them.
+- `profiles.py` decides which tasks may share a runner, and `slot_allocator.py` which get one when slots are scarce.
+- `builder.py` builds the command. `launch.py` sets up the network, and bubblewrap does the rest, based on `view.py`
+  (readable paths), `folders.py` (writable paths) and `system_calls.py`.
+- `payload_client.py` runs in the sandbox, and exchanges large values with `payload_server.py` in the node.
+- `socket_handoff.py` receives the runner's sockets. `node/worker/connections/` handles the traffic on them.
 """

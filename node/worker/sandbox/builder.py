@@ -1,4 +1,4 @@
-"""The command that puts a program behind a wall, and whether this machine can."""
+"""Builds the command that runs a program in a sandbox, and tests whether this machine supports it."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ from node.worker.settings import WorkerSettings
 from node.worker.supervision.child_process import LaunchSpec
 
 HOST_NAME: Final = "localhost"
-"""Programs look their own name up, and must not be refused for it."""
+"""The sandbox's host name. Programs look up their own host name, which must not be refused."""
 TMP: Final = "/tmp"  # noqa: S108 - the runner's own
-PACKAGE: Final = "/package"  # where a host finds its own
-FIRST_PROCESS: Final = 1  # behind a wall: bubblewrap's, the parent of the runner
+PACKAGE: Final = "/package"  # where a host finds its package
+FIRST_PROCESS: Final = 1  # In a sandbox, PID 1 is bubblewrap, the runner's parent.
 
 _LAUNCH: Final = os.path.join(os.path.dirname(os.path.abspath(__file__)), "launch.py")
 _ISOLATION_OPTIONS: Final = """
@@ -38,7 +38,7 @@ _MANUAL: Final = "docs/features/walls.md"
 
 
 class SandboxBuilder:
-    """Of one node: the same for all its walled runners, but for their folders."""
+    """Builds the sandboxes of one node, which differ only in their additional directories."""
 
     def __init__(self, settings: WorkerSettings) -> None:
         self._settings = settings
@@ -67,7 +67,7 @@ class SandboxBuilder:
 
     @cached_property
     def folders(self) -> WritableFolders:
-        """Those that may be written behind it."""
+        """The directories that can be made writable in a sandbox."""
         settings = self._settings
         return WritableFolders(
             settings.wall_write, FilesystemView(self._code, settings.hidden), self.import_path, settings.user
@@ -76,12 +76,15 @@ class SandboxBuilder:
     def launch(
         self, folders: Mapping[str, int], package: str = "", *, has_limit_supervisor: bool = False
     ) -> contextlib.AbstractContextManager[LaunchSpec]:
-        """To start one runner within. `folders`: descriptors, by where they are to be; `package`: the folder of a
-        host; `is_kept`: a keeper starts it, and not this process. Raises OSError."""
+        """Return a context in which one sandboxed process can be started. Raises `OSError`.
+
+        `folders` maps writable mount points to descriptors. `package` is the directory of a host's package.
+        `has_limit_supervisor` means that a limit supervisor, and not this process, will be the parent.
+        """
         return self._launch(self._view, folders, package, has_limit_supervisor=has_limit_supervisor)
 
     async def probe(self) -> str:
-        """Start Python behind a wall. Why that fails, and what to do; "" if it works."""
+        """Start Python in a sandbox. Return "" on success, or else the reason and how to fix it."""
         if os.uname().machine not in MACHINES:
             return (
                 f"walls are built on {' and '.join(MACHINES)} only, and this machine is {os.uname().machine}"
@@ -163,7 +166,7 @@ class SandboxBuilder:
     def _own_files(self) -> dict[str, str]:
         name = self._user_name
         return {
-            "/etc/resolv.conf": "nameserver 127.0.0.1\noptions no-aaaa\n",  # half the questions
+            "/etc/resolv.conf": "nameserver 127.0.0.1\noptions no-aaaa\n",  # halves the queries
             "/etc/hosts": "127.0.0.1 localhost\n",
             "/etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\n",
             "/etc/passwd": f"{name}:x:{self._uid}:{self._gid}::{TMP}:/bin/sh\n",
@@ -174,12 +177,15 @@ class SandboxBuilder:
     def _user_name(self) -> str:
         try:
             return pwd.getpwuid(self._uid).pw_name
-        except KeyError:  # containers are given numbers
+        except KeyError:  # Containers often run with an unnamed UID.
             return "steps"
 
 
 def has_per_namespace_nproc(release: str) -> bool:
-    """Linux does from 5.14 on, for each user namespace. Before, the limit would count all processes of the user."""
+    """Return whether the kernel counts processes per user namespace, as Linux does from 5.14.
+
+    On older kernels, the limit would count all processes of the user.
+    """
     return [int(number) for number in re.findall(r"\d+", release)[:2]] >= [5, 14]
 
 
@@ -189,7 +195,7 @@ def _mount_arguments(mounts: FilesystemView) -> Sequence[str]:
 
 
 def advice_for(output: str) -> str:
-    """From the words of `launch.py` or bubblewrap, what the operator can do."""
+    """Turn the error output of `launch.py` or bubblewrap into advice for the operator."""
     if "Unknown option" in output:
         return f"bubblewrap is too old ({output}): install version 0.8 or newer"
     if "proc" in output and ("mount" in output or "Read-only" in output):

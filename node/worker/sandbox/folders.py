@@ -1,7 +1,7 @@
-"""Folders that steps may write to: a rule names them, and the operator of the node must have offered them.
+"""Opens the directories that sandboxed steps may write to.
 
-Steps may have made anything of what is in such a folder. So the way to one is gone without following a link, and
-bubblewrap is given what was found, not its name.
+A policy must name the directory, and the node's operator must have offered it. Steps may have changed anything inside
+it, so its path is walked without following symbolic links, and bubblewrap gets a descriptor instead of a name.
 """
 
 from __future__ import annotations
@@ -15,34 +15,34 @@ from node.worker.sandbox.view import FilesystemView, is_within
 from node.worker.supervision.runner_user import RunnerUser
 
 TENANT: Final = "{tenant}"
-"""In an offer it stands for the name of the tenant that asks."""
+"""The placeholder for the tenant's name in an offered path."""
 
 _NEVER: Final = ("/proc", "/sys", "/dev", "/run", "/var/run", "/etc", "/boot")
 
 
 class FolderRefused(Exception):
-    """The text says why, and what the operator can do."""
+    """A directory cannot be made writable. The message says why, and what the operator can do."""
 
 
 def fixed_part(offer: str) -> str:
-    """The folder above the first `{tenant}`: all of the way there is the operator's, and may have links."""
+    """Return the directory above the first `{tenant}`. The operator controls it, so it may contain symlinks."""
     return os.path.dirname(offer.partition(TENANT)[0]) if TENANT in offer else offer
 
 
 class WritableFolders:
-    """The offers of one node."""
+    """The directories that one node offers for writing."""
 
     def __init__(
         self, offers: Sequence[str], code: FilesystemView, import_path: Sequence[str], user: RunnerUser | None
     ) -> None:
-        """`code`: what the node runs, and what it hides."""
+        """Store the offers. `code` has the paths that the node runs code from, and those that it hides."""
         self._offers = offers
         self._code = code
         self._import_path = [os.path.realpath(folder) for folder in import_path]
         self._user = user
 
     def open(self, folder: str, tenant: str) -> int:
-        """A descriptor of it; it is made if it is missing. Raises FolderRefused."""
+        """Return a descriptor of the directory, creating it if necessary. Raises `FolderRefused`."""
         for offer in self._offers if folder == os.path.normpath(folder) and "\0" not in folder else ():
             if is_within(folder, offer.replace(TENANT, tenant)):
                 root = os.path.realpath(fixed_part(offer))
@@ -61,7 +61,7 @@ class WritableFolders:
             raise FolderRefused("the folder holds the node's own files, or is among them; name another one")
         if folder == "/tmp" or touches(_NEVER):  # noqa: S108 - the runner's own
             raise FolderRefused("the folder belongs to the system; name another one")
-        # In a folder of the import path a tenant would choose the name of a package.
+        # With write access on the import path, a tenant could create a package of any name.
         if touches([*self._code.bound, *(each for each in self._import_path if is_within(each, root))]):
             raise FolderRefused("the node runs programs from that folder; name another one")
 

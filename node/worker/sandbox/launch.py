@@ -1,12 +1,15 @@
-"""The first program of a wall: `python -I -S launch.py PARENT UID GID PROCESSES PACKAGE COMMAND…`.
+"""The first program of a sandbox: `python -I -S launch.py PARENT UID GID PROCESSES PACKAGE COMMAND…`.
 
-It makes a network of nothing but a loopback, and becomes COMMAND, which is bubblewrap. That takes a further user
-namespace, so nothing behind the wall ever has a capability over this network. bubblewrap can make such a network too,
-but none in which every address is local and every port may be bound. PROCESSES: how many there may be; 0: no bound.
-PACKAGE, unless it is empty, is a folder that COMMAND finds at STAGE, even if its user cannot enter the way to it.
-PARENT is 0 below a keeper, which sees to the end of what it has started.
+It creates a network namespace with only a loopback interface, and then executes COMMAND, which is bubblewrap.
+bubblewrap enters another user namespace, so nothing in the sandbox ever has capabilities over this network. bubblewrap
+could create a network too, but not one in which every address is local and every port may be bound.
 
-Run by its path, with little of the standard library and nothing of ours: its start is part of every wall's.
+- PARENT is the parent's process ID, or 0 under a limit supervisor, which cleans up its own descendants.
+- PROCESSES is the process limit, or 0 for none.
+- PACKAGE, unless empty, is a directory that is mounted at `STAGE`, even if the user cannot traverse its path.
+
+Every sandbox waits for this script to start. It is therefore run by path, imports little of the standard library, and
+imports nothing from this project.
 """
 
 import _socket
@@ -17,7 +20,7 @@ import resource
 import struct
 import sys
 
-STAGE = "/dev/shm"  # noqa: S108 - no view has it
+STAGE = "/dev/shm"  # noqa: S108 - never part of the readable paths
 
 _CLONE_NEWNS, _CLONE_NEWUSER, _CLONE_NEWNET = 0x20000, 0x10000000, 0x40000000
 _PR_SET_PDEATHSIG, _PR_SET_DUMPABLE, _SIGKILL = 1, 4, 9
@@ -32,7 +35,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def main() -> None:
-    """Says on standard error what failed, and ends with status 1."""
+    """Set up the namespaces and execute COMMAND. On failure, print why and exit with status 1."""
     parent, uid, gid, processes_max = map(int, sys.argv[1:5])
     package, *command = sys.argv[5:]
     phase = "package"
@@ -67,7 +70,7 @@ def main() -> None:
 
 
 def _drop_inaccessible_binds(command: list[str]) -> None:
-    """The view was made by root. bubblewrap passes over what is missing, but not over what this user cannot reach."""
+    """Remove the mounts that root listed but this user cannot reach. bubblewrap skips only missing ones."""
     for at in reversed(range(len(command))):
         if command[at] == "--ro-bind-try" and not os.path.exists(command[at + 1]):
             del command[at : at + 3]
@@ -81,17 +84,23 @@ def _enter_namespaces(uid: int, gid: int, *, mounts: bool) -> None:
 
 
 def _limit_processes(processes_max: int) -> None:
-    """In the new user namespace, so that only the processes of this wall count. The kernel does not hold root to it."""
+    """Limit the number of processes, and make them the first targets of the OOM killer.
+
+    Call this in the new user namespace, so that only this sandbox's processes count. The kernel does not apply the
+    limit to root.
+    """
     hard = resource.getrlimit(resource.RLIMIT_NPROC)[1]
     if processes_max and (hard == resource.RLIM_INFINITY or hard > processes_max):
         resource.setrlimit(resource.RLIMIT_NPROC, (processes_max, processes_max))
     if os.access(_OOM_SCORE, os.W_OK):
-        _write(_OOM_SCORE, "1000")  # when memory runs out the kernel ends these, and not the node
+        _write(_OOM_SCORE, "1000")  # so that the node survives
 
 
 def _protect_devices() -> None:
-    """Root owns the machine's /dev/null, and needs no capability to change its mode. Mounted read-only, a device is
-    still written to."""
+    """Remount the device nodes read-only, which still allows writing to the devices.
+
+    Root owns the machine's /dev/null, and could otherwise change its mode without any capability.
+    """
     for name in _DEVICES:
         path = f"/dev/{name}".encode()
         preserved_flags = os.statvfs(path).f_flag & (os.ST_NOSUID | os.ST_NOEXEC)
@@ -102,7 +111,7 @@ def _protect_devices() -> None:
 def _make_network() -> None:
     control = _socket.socket(_socket.AF_INET, _socket.SOCK_DGRAM)
     fcntl.ioctl(control, _SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", _IFF_UP))
-    # With 127.0.0.1 alone, the C library tells who asks with AI_ADDRCONFIG that there is no IPv4.
+    # With only 127.0.0.1, lookups with AI_ADDRCONFIG would conclude that IPv4 is unavailable.
     second = struct.pack("16sH2x4B16x", b"lo:1", _socket.AF_INET, 127, 0, 0, 2)
     fcntl.ioctl(control, _SIOCSIFADDR, second)
     # ip route add local 0.0.0.0/0 dev lo

@@ -1,4 +1,4 @@
-"""What a runner does differently behind a wall: it asks its node for big values."""
+"""Reads and writes large values through the node, because a sandbox cannot see the payload store."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from thaiyyal.step_types import StepFailed
 
 
 class SandboxPayloadClient(PayloadExchange):
-    """Piece by piece from and to the node (values.py), for the attempt that runs."""
+    """Transfers the current attempt's large values in chunks, to and from `SandboxPayloadServer`."""
 
     def __init__(self, outbox: RunnerOutbox) -> None:
         self._broker_client = outbox.broker_client

@@ -1,6 +1,7 @@
-"""Big values of walled runners, which see no folder of the node: they pass through it in pieces.
+"""Serves large values in chunks to sandboxed runners, which cannot see the node's directories.
 
-A task reads the values that it names and no others. What it leaves gets its name here, from its bytes and its tenant.
+A task can read only the values that it refers to. The node derives the name of each uploaded value from its bytes and
+its tenant.
 """
 
 from __future__ import annotations
@@ -28,22 +29,22 @@ from node.worker.scheduling.dispatch import Dispatch
 from node.worker.supervision.runner_process import RunnerProcess
 
 left_bytes_max: Final = 16 * PAYLOAD_BYTES_MAX
-"""Of all big values that one attempt leaves, such as the items of a loop."""
+"""The maximum total size of the large values that one attempt writes, such as the items of a loop."""
 pending_chunks_max: Final = 4
-"""Pieces that one runner has asked for and not taken; each of its two threads waits for one at most."""
+"""The maximum pending chunk requests per runner. Each of its two task threads has at most one."""
 
 
 class _AttemptPayloads:
-    """Methods block, and raise PayloadLost, ReferenceInvalid or OSError."""
+    """The payload access of one attempt. Methods block, and raise `PayloadLost`, `ReferenceInvalid` or `OSError`."""
 
     def __init__(self, directory: Path, dispatch: Dispatch) -> None:
         self._store = RunnerPayloads(directory)
         self._outbox = directory / "outbox"
         self._task, self._tenant = dispatch.frame.task, dispatch.frame.tenant
         self._named: set[bytes] | None = None
-        self._chunks: set[bytes] = set()  # of the named ones that were read
+        self._chunks: set[bytes] = set()  # chunks of the manifests that it has read
         self._written_bytes = 0
-        self._file = ""  # of the value that is on its way; one that stays is swept with the outbox
+        self._file = ""  # The partial upload. An abandoned one is cleaned up with the outbox.
         self._so_far = PayloadManifest(0, 0, ())
 
     def read(self, digest: bytes) -> bytes:
@@ -83,7 +84,7 @@ class _AttemptPayloads:
 
 
 class SandboxPayloadServer:
-    """Of one walled runner. Its questions are answered one after the other."""
+    """Serves the payload requests of one sandboxed runner, one at a time."""
 
     def __init__(self, directory: Path, process: RunnerProcess) -> None:
         self._directory = directory
@@ -93,7 +94,7 @@ class SandboxPayloadServer:
         self._lock = asyncio.Lock()
 
     def handle_request(self, dispatch: Dispatch | None, message: FromRead | FromChunk) -> bool:
-        """Answer it. False: the runner has no such task, or asks for more than it can wait for."""
+        """Serve a request. Return False if the runner has no such task, or too many pending requests."""
         if dispatch is None or dispatch.access_session is None or len(self._pending) >= pending_chunks_max:
             return False
         if dispatch not in self._attempts:
@@ -113,7 +114,7 @@ class SandboxPayloadServer:
         return True
 
     def close(self) -> None:
-        """The runner is gone."""
+        """Cancel the pending requests, after the runner has exited."""
         for task in self._pending:
             task.cancel()
 

@@ -1,4 +1,4 @@
-"""Which tasks need a wall, and which of them may share a runner."""
+"""Decides which tasks need a sandbox, and which of them may share a runner."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from node.worker.settings import WorkerSettings
 
 
 class SandboxPolicy(NamedTuple):
-    """All that the cells of a tenant's tasks depend on."""
+    """The tenant-wide inputs from which the sandbox profiles of its tasks are computed."""
 
     evaluator: StepPolicyEvaluator
-    by_name: bool  # a store decides by the names of its steps
+    by_name: bool  # A secret store grants access by workload identity.
 
 
 class SandboxWorkload(NamedTuple):
-    """All of a task that its cell depends on."""
+    """The properties of a task from which its sandbox profile is computed."""
 
     tenant: str
     workflow: str
@@ -29,15 +29,18 @@ class SandboxWorkload(NamedTuple):
 
 
 class SandboxProfile(NamedTuple):
-    """What one walled runner is for. What runs in one process can pass for each other, and read what the others were
-    given: so tasks share it only if all of this is the same."""
+    """The permissions and credentials of one sandboxed runner.
+
+    Tasks in one process can impersonate each other and read each other's data, so they share a runner only if their
+    profiles are equal.
+    """
 
     rights: StepPermissions
-    client: str  # the named one of its `http` step, as it is written
+    client: str  # the connection name of its `http` step, as written
 
     def setup_message(self, settings: WorkerSettings) -> ToSandboxSetup:
-        """What its runner is told: no credentials but those that its tasks use."""
-        is_dynamic = "{{" in self.client  # only the running step knows which
+        """Return the runner's setup message, which has only the credentials that its tasks use."""
+        is_dynamic = "{{" in self.client  # The connection is chosen at run time.
         clients = {
             name: each for name, each in settings.http_clients.items() if is_dynamic or name == self.client
         }
@@ -45,7 +48,7 @@ class SandboxProfile(NamedTuple):
 
 
 def sandbox_policy_for(access_broker: AccessBroker, tenant: str) -> SandboxPolicy | None:
-    """None: its steps need no walls."""
+    """Return the tenant's sandbox policy, or None if its steps need no sandbox."""
     evaluator = access_broker.policy_evaluator(tenant)
     return (
         SandboxPolicy(evaluator, access_broker.has_links(tenant))
@@ -55,7 +58,7 @@ def sandbox_policy_for(access_broker: AccessBroker, tenant: str) -> SandboxPolic
 
 
 def workload_of(session: AccessSession) -> SandboxWorkload:
-    """Of a task with Python steps."""
+    """Return the workload of a task that has Python steps."""
     kind = session.kind
     return SandboxWorkload(
         session.tenant, session.workflow, kind.python_steps, kind.http_step, kind.http_client
@@ -64,7 +67,7 @@ def workload_of(session: AccessSession) -> SandboxWorkload:
 
 @lru_cache(maxsize=4096)
 def sandbox_profile_for(policy: SandboxPolicy, workload: SandboxWorkload) -> SandboxProfile:
-    """The same object for a while: it is asked for each task."""
+    """Return the profile for a workload. Cached, because every task needs it."""
     tenant, workflow, steps, http_step, client = workload
     names = [StepPrincipal(tenant, workflow, step) for step in ((*steps, http_step) if http_step else steps)]
     return SandboxProfile(policy.evaluator.permissions_for(names, by_name=policy.by_name), client)

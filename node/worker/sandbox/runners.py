@@ -1,11 +1,11 @@
-"""The walled runners of a pool, and the tasks that wait for them.
+"""Manages the sandboxed runners of a pool, and the tasks that wait for them.
 
-    task ──► the lane of its cell ──► a runner of that lane
-                    └── it needs one ──► turns.py ──► a blank one, or a new one
+    task ──► the lane of its profile ──► a runner of that lane
+                    └── needs a runner ──► slot_allocator.py ──► a spare runner, or a new one
 
-Nothing is started until a task needs a wall; from then on some blank runners wait in reserve. A lane has up to as many
-runners as the pool has slots. What becomes of a task once a runner has it is the pool's business, as with shared
-runners.
+Nothing is started until a task needs a sandbox. From then on, a few unassigned runners wait as spares. A lane has at
+most as many runners as the pool has slots. Once a runner has a task, the pool handles it like a task in a shared
+runner.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ log = logging.getLogger("thaiyyal.worker")
 
 CHECK_INTERVAL_S: Final = 0.25
 CROWDED_US: Final = 2000.0
-"""So much work waits in each runner of a lane, or CROWDED_IO tasks are under way there: it could use one more."""
+"""A lane needs another runner if each of its runners has this much queued work, or `CROWDED_IO` I/O tasks."""
 CROWDED_IO: Final = 16
 _REMEMBERED_MAX: Final = 4096
 NOT_PROBED: Final = "the node is still starting"
@@ -50,22 +50,22 @@ NOT_PROBED: Final = "the node is still starting"
 
 @dataclass(slots=True, eq=False)
 class SandboxLane:
-    """The tasks of one cell, and its runners."""
+    """The queued tasks and the runners of one sandbox profile."""
 
     profile: SandboxProfile
-    policy: SandboxPolicy  # by which they came here
-    example: SandboxWorkload  # one of them
+    policy: SandboxPolicy  # the policy under which its tasks were routed
+    example: SandboxWorkload  # the workload of one of its tasks
     backlog: TaskBacklog = field(default_factory=TaskBacklog)
     handles: list[SandboxedRunner] = field(default_factory=list)
-    grows_from: float = 0.0  # after a start that failed
+    grows_from: float = 0.0  # earliest time to add a runner after a failed start
 
     def active_runners(self) -> list[RunnerSlot]:
-        """Those that take tasks, or are about to."""
+        """Return the runners that accept tasks or are starting."""
         return [each.runner for each in self.handles if not each.is_ending and not each.runner.is_leaving]
 
 
 class SandboxPool:
-    """Owner of the lanes and of all walled runners. Without a `door` no task needs them."""
+    """Owns the lanes and their sandboxed runners. Without an access broker, no task is sandboxed."""
 
     def __init__(
         self,
@@ -78,9 +78,9 @@ class SandboxPool:
         again: Callable[[list[Dispatch]], None],
         finish: Callable[[Dispatch, TaskOutcome], None],
     ) -> None:
-        """`again`: takes tasks that must be sorted anew."""
+        """Create the pool. `again` receives the tasks that must be routed again."""
         self.unavailable_reason = NOT_PROBED
-        """There are none on this node; "": there are."""
+        """The reason why this node cannot run sandboxes, or "" if it can."""
         self.runners_started = self.runners_lost = 0
         self._settings = settings
         self._access_broker = access_broker
@@ -91,10 +91,10 @@ class SandboxPool:
         self._finish = finish
         self._lanes: dict[SandboxProfile, SandboxLane] = {}
         self._lane_of: dict[tuple[str, str, SegmentProfile | None], SandboxLane] = {}
-        """Where such tasks went last. It may be out of date: the rules are looked at before a lane hands any out."""
-        self.ready_lanes: dict[SandboxLane, None] = {}  # that have runners, and tasks for them
-        self._unserved: dict[SandboxLane, None] = {}  # that have tasks and no runner, longest wait first
-        self._crowded: dict[SandboxLane, None] = {}  # that could use one more
+        """Caches the lane for each kind of task. It may be stale, so policies are checked before assignment."""
+        self.ready_lanes: dict[SandboxLane, None] = {}  # lanes with both tasks and runners
+        self._unserved: dict[SandboxLane, None] = {}  # lanes with tasks but no runner, oldest first
+        self._crowded: dict[SandboxLane, None] = {}  # lanes that could use another runner
         self._spares: list[SandboxedRunner] = []
         self._needed_at = self._reserve_from = 0.0
         self._is_rebalance_scheduled = self._is_closing = False
@@ -102,7 +102,7 @@ class SandboxPool:
         self._runner_exited = asyncio.Event()
 
     async def probe(self) -> None:
-        """Find out `why_not`. Until then no task is taken."""
+        """Test whether sandboxes work, and set `unavailable_reason`. Tasks are rejected until then."""
         if self._access_broker is not None:
             self._builder = SandboxBuilder(self._settings)
             self.unavailable_reason = await self._builder.probe()
@@ -119,27 +119,27 @@ class SandboxPool:
             await self._runner_exited.wait()
 
     def builder(self) -> SandboxBuilder:
-        """For a host. Raises OSError."""
+        """Return the sandbox builder, for a package host. Raises `OSError` if sandboxes are unavailable."""
         if self.unavailable_reason:
             raise OSError(f"it must run behind a wall, and this node has none: {self.unavailable_reason}")
         return self._builder
 
     def runners(self) -> list[RunnerSlot]:
-        """Those that have a cell."""
+        """Return the runners of all lanes, excluding spares."""
         return [each.runner for lane in self._lanes.values() for each in lane.handles]
 
     def backlogs(self) -> list[TaskBacklog]:
-        """Of all lanes."""
+        """Return the backlogs of all lanes."""
         return [lane.backlog for lane in self._lanes.values()]
 
     # ---- tasks
 
     def is_required_for(self, dispatch: Dispatch) -> bool:
-        """Must the task run behind one, by the rules as they are at this moment?"""
+        """Return whether the current policies require a sandbox for the task."""
         return self._policy_for(dispatch) is not None
 
     def profile_for(self, dispatch: Dispatch) -> SandboxProfile | None:
-        """By the rules as they are at this moment; None: it needs no wall."""
+        """Return the task's profile under the current policies, or None if it needs no sandbox."""
         policy = self._policy_for(dispatch)
         return (
             None
@@ -148,7 +148,7 @@ class SandboxPool:
         )
 
     def reject_if_unsupported(self, dispatch: Dispatch, profile: SandboxProfile) -> bool:
-        """True: there can be no such wall here, and the task has its outcome."""
+        """Finish the task and return True if this node cannot provide a sandbox with this profile."""
         ports = len(profile.rights.ports)
         if self.unavailable_reason:
             self._give_back(
@@ -168,7 +168,7 @@ class SandboxPool:
         events: SupervisorEvents,
         on_gone: Callable[[SandboxedRunner, LostRunner, str], None],
     ) -> SandboxedRunner:
-        """A runner that belongs to the caller, and takes no place here. Raises OSError."""
+        """Start a runner that the caller owns and that takes no slot here. Raises `OSError`."""
         assert self._access_broker is not None
         return SandboxedRunner(
             self._builder,
@@ -182,7 +182,7 @@ class SandboxPool:
         )
 
     def take(self, dispatch: Dispatch, *, in_front: bool = False) -> bool:
-        """False: it needs no wall. Else it waits here, or has its outcome."""
+        """Queue or reject a task that needs a sandbox. Return False if it needs none."""
         frame = dispatch.frame
         if not self._lanes and (
             self._access_broker is None or self._access_broker.policy_evaluator(frame.tenant) is None
@@ -206,7 +206,7 @@ class SandboxPool:
         return True
 
     def assign_backlogs(self) -> None:
-        """Give what waits to the runners that have room, and see to more of them."""
+        """Assign queued tasks to runners with free capacity, and request more runners where needed."""
         for lane in list(self.ready_lanes):
             if not self._is_current(lane):
                 continue
@@ -219,12 +219,12 @@ class SandboxPool:
             self._update_demand(lane)
 
     def on_tasks_released(self, runner: RunnerSlot) -> None:
-        """Tasks of this one have ended or come back."""
+        """Rebalance if necessary, after a runner has finished or returned tasks."""
         if not runner.tasks and (runner.is_leaving or self._unserved):
             self._schedule_rebalance()
 
     def _lane_for(self, dispatch: Dispatch, policy: SandboxPolicy) -> SandboxLane | None:
-        """None: the task has its outcome."""
+        """Find or create the task's lane. Return None if the task was rejected."""
         assert dispatch.access_session is not None
         workload = workload_of(dispatch.access_session)
         profile = sandbox_profile_for(policy, workload)
@@ -234,7 +234,7 @@ class SandboxPool:
         if lane is None:
             lane = self._lanes[profile] = SandboxLane(profile, policy, workload)
             self._schedule_tick()
-        self._is_current(lane)  # all that waits in a lane is there by the same rules
+        self._is_current(lane)  # All tasks in a lane must have been routed under the same policy.
         return lane
 
     def _policy_for(self, dispatch: Dispatch) -> SandboxPolicy | None:
@@ -244,11 +244,15 @@ class SandboxPool:
             or self._access_broker is None
             or len(session.kind.python_steps) <= bool(session.kind.hosted)
         ):
-            return None  # the step of a package is behind the wall of its host
+            return None  # A package step runs in the sandbox of its host.
         return sandbox_policy_for(self._access_broker, session.tenant)
 
     def _is_current(self, lane: SandboxLane) -> bool:
-        """Else its tasks are sorted anew, and the runners of rights that are no more end with what they have begun."""
+        """Return whether the lane's policy is still current.
+
+        If it is not, the lane's tasks are routed again. Runners with outdated permissions exit after the tasks they
+        have started.
+        """
         assert self._access_broker is not None
         policy = sandbox_policy_for(self._access_broker, lane.profile.rights.tenant)
         if policy == lane.policy:
@@ -294,7 +298,7 @@ class SandboxPool:
             for runner in active
         )
 
-    # ---- places
+    # ---- slots
 
     def _all(self) -> list[SandboxedRunner]:
         return [*self._spares, *(each for lane in self._lanes.values() for each in lane.handles)]
@@ -304,7 +308,7 @@ class SandboxPool:
             self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._tick)
 
     def _tick(self) -> None:
-        """As long as there is a lane or a runner."""
+        """Run the periodic maintenance, which repeats while there is a lane or a spare runner."""
         self._timer = None
         now, settings = clocks.awake(), self._settings
         for lane in list(self._lanes.values()):
@@ -371,7 +375,7 @@ class SandboxPool:
         self._fill_reserve()
 
     def _serve(self, lane: SandboxLane) -> None:
-        """It has a runner, or will have."""
+        """Record that the lane has a runner, or soon will."""
         self._unserved.pop(lane, None)
         self.ready_lanes[lane] = None
 
@@ -392,7 +396,7 @@ class SandboxPool:
             self._spares.remove(each)
             each.assign_profile(lane.profile)
         elif self._starting() > self._slots():
-            return  # more at once would only make each of them late
+            return  # More concurrent starts would only slow each other down.
         else:
             try:
                 each = self._start(lane.profile)
@@ -403,7 +407,7 @@ class SandboxPool:
         self._serve(lane)
 
     def _fill_reserve(self) -> None:
-        """One at a time, and not while a task waits for a start."""
+        """Start one spare runner if one is missing, unless another runner is starting."""
         if len(self._spares) >= self._settings.walled_reserve or clocks.awake() < self._reserve_from:
             return
         if not self._starting() and any(runner.is_ready for runner in self.runners()):

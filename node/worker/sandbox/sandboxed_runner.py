@@ -1,8 +1,8 @@
-"""One walled runner as the node sees it, from its start to its death.
+"""The node's handle on one sandboxed runner.
 
-    started ──► blank: its modules are loaded ──► fitted: its sockets are served ──► ended
+    started ──► loaded: its modules are imported ──► ready: its sockets are served ──► ended
 
-It may be given its cell at any time before it is fitted, and is never given another.
+A runner can get its profile at any time before it is ready, and never gets another one.
 """
 
 from __future__ import annotations
@@ -56,15 +56,19 @@ if TYPE_CHECKING:
 log = logging.getLogger("thaiyyal.worker")
 
 folders_max: Final = 200
-"""That one runner is given."""
-_UNREAD_BYTES_MAX: Final = 256 * MIB  # beyond it a runner asks for what it does not read
+"""The maximum number of writable directories per runner."""
+# Beyond this, the runner is sending requests without reading the responses.
+_UNREAD_BYTES_MAX: Final = 256 * MIB
 _LOAD_FAILURE_HINT: Final = (
     "a module has no network there while it loads, and no files but those of --wall-read"
 )
 
 
 class SandboxedRunner:
-    """The pool gets `runner`, and its events once it is fitted. Nothing that it says of plans is believed."""
+    """Manages one sandboxed runner, and forwards its events to the pool once it is ready.
+
+    The runner's messages about plans are not trusted, and are ignored.
+    """
 
     def __init__(
         self,
@@ -78,14 +82,17 @@ class SandboxedRunner:
         on_gone: Callable[[SandboxedRunner, LostRunner, str], None],
         keep: Callable[[LaunchSpec], LaunchSpec] | None = None,
     ) -> None:
-        """Starts it. `on_change`: it has become blank or fitted; `on_gone` is told why if it never was fitted; `keep`
-        puts it below a keeper. Raises OSError."""
+        """Start the runner. Raises `OSError`.
+
+        `on_change` is called when it is loaded and when it is ready. If it never becomes ready, `on_gone` receives the
+        reason. `keep` puts it under a limit supervisor.
+        """
         self.profile = profile
         self.runner: Final = RunnerSlot(-1, is_sandboxed=True)
         self.is_loaded = False
-        self.is_lost = False  # it was fitted, and died without being told to
+        self.is_lost = False  # It was ready, and exited unexpectedly.
         self.ready_at = self.used_at = self.draining_since = clocks.awake()
-        self.is_outdated = False  # the rules have changed: no task will have its cell again
+        self.is_outdated = False  # It will get no more tasks, for example because the policies changed.
         self._settings = settings
         self._access_broker = access_broker
         self._events = events
@@ -93,9 +100,9 @@ class SandboxedRunner:
         self._on_gone = on_gone
         self._loop = asyncio.get_running_loop()
         self._egress_proxy: EgressProxy | None = None
-        self._refused: dict[str, str] = {}  # folders, with why
+        self._refused: dict[str, str] = {}  # folder -> reason
         self._start_error = ""
-        self._first_cpu_task = (0, 0.0)  # its ticket, and since when it is the first
+        self._first_cpu_task = (0, 0.0)  # (ticket, time at which it became the first)
         with contextlib.ExitStack() as stack:
             launch = stack.enter_context(
                 builder.launch(self._open_folders(builder, stack), has_limit_supervisor=keep is not None)
@@ -126,23 +133,23 @@ class SandboxedRunner:
 
     @property
     def is_ending(self) -> bool:
-        """It has been killed."""
+        """Whether the runner has been killed."""
         return self.runner.is_retired or self.runner.kill_reason is not None
 
     def assign_profile(self, profile: SandboxProfile) -> None:
-        """A blank one is for this from here on; it has no folders."""
+        """Assign a profile to a spare runner. A spare has no writable directories."""
         self.profile = profile
         if self.is_loaded:
             self._start_timer = self._loop.call_later(self._settings.start_timeout_s, self._on_start_timeout)
             self._send_setup(profile)
 
     def end(self) -> None:
-        """With all that its steps have started."""
+        """Kill the runner and all processes that its steps started."""
         self.runner.is_retired = True
         self._process.kill()
 
     def report_folder_access(self, session: AccessSession) -> None:
-        """No step asks for a folder: it has them from its start, or lacks them."""
+        """Report the attempt's writable directories, which are mounted at startup and never requested."""
         assert self.profile is not None
         for folder in self.profile.rights.folders:
             for step in session.kind.python_steps:
@@ -155,7 +162,7 @@ class SandboxedRunner:
                     self._access_broker.report_access(AccessEvent(session, step, "write", folder, verdict))
 
     def end_if_overdue(self, now: float) -> None:
-        """The watchdog goes by a page that steps can write to. This goes by the node's own clock."""
+        """Enforce time limits by the node's own clock, because steps can write to the watchdog's shared page."""
         tasks, slack_s = self.runner.tasks, self._settings.loop_stall_s_max + 1.0
         first = next((ticket for ticket, dispatch in tasks.items() if not dispatch.is_io), 0)
         if first != self._first_cpu_task[0]:
@@ -185,7 +192,7 @@ class SandboxedRunner:
         elif not isinstance(message, FromPlan | FromReady | FromFailed):
             if isinstance(message, FromResults) and self._egress_proxy is not None:
                 self.used_at = clocks.awake()
-                self._egress_proxy.accept_pending()  # what a step has sent just before its end
+                self._egress_proxy.accept_pending()  # A step may have connected just before it ended.
             self._events.on_message(self.runner, message)
 
     def on_garbage(self, process: RunnerProcess, reason: str) -> None:
@@ -210,7 +217,7 @@ class SandboxedRunner:
             self.is_lost = True
         self._on_gone(self, self.runner.record_exit(status), failure)
 
-    # ---- its start
+    # ---- startup
 
     def _open_folders(self, builder: SandboxBuilder, stack: contextlib.ExitStack) -> dict[str, int]:
         opened: dict[str, int] = {}

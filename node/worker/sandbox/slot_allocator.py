@@ -1,8 +1,9 @@
-"""Who gets a place for a walled runner, and who gives one up, when there are too few. Pure.
+"""Shares the limited slots for sandboxed runners between lanes. This module has no side effects.
 
-A *lane* is the tasks that may share a runner. One that has none comes first; of those, that of the tenant with the
-fewest places, then the one that has waited longest. It takes a free place, or that of an idle runner, or a busy one is
-told to *leave* once it has had its turn: it gets nothing new, and ends with its last task. Nothing that runs is ended.
+A *lane* is a group of tasks that may share a runner. Lanes without a runner come first. Among them, the tenant with the
+fewest slots wins, and then the longest wait. A lane takes a free slot, or else that of an idle runner. Failing that, a
+busy runner that has used its time slice is told to *leave*: it gets no new tasks, and exits after its last one. Running
+tasks are never interrupted.
 """
 
 from __future__ import annotations
@@ -13,14 +14,14 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
 TIME_SLICE_S: Final = 2.0
-"""A runner has its place so long, whoever waits: several times what its start costs."""
+"""The time for which a busy runner keeps its slot even if others wait: several times its startup cost."""
 
 SlotState = Literal["kept", "idle", "busy", "leaving", "ending"]
-"""`kept`: it is starting, or leaves for good: nothing is to be done with it."""
+"""The state of a runner. `kept` means that it is starting or outdated, and must be left alone."""
 
 
 class SandboxSlot(NamedTuple):
-    """A runner. `since`: when it became idle, or was told to leave; of a busy one when its turn began."""
+    """The state of one runner. `since` is when it became idle, was told to leave, or started its time slice."""
 
     lane: Hashable
     tenant: str
@@ -29,7 +30,7 @@ class SandboxSlot(NamedTuple):
 
 
 class SlotRequest(NamedTuple):
-    """A lane wants a runner."""
+    """A lane's request for a runner."""
 
     lane: Hashable
     tenant: str
@@ -37,7 +38,7 @@ class SlotRequest(NamedTuple):
 
 @dataclass(slots=True)
 class SlotChanges:
-    """What to do; runners by their numbers among the places."""
+    """The actions that the allocator has chosen. Runners are identified by their index in `slots`."""
 
     start: list[Hashable] = field(default_factory=list)
     end: list[int] = field(default_factory=list)
@@ -53,7 +54,10 @@ def allocate_slots(
     slots_max: int,
     now: float,
 ) -> SlotChanges:
-    """`first`: lanes without a runner that takes tasks, longest wait first. `further`: those that have too few."""
+    """Decide which runners to start, stop, drain or retain.
+
+    `first` has the lanes without an active runner, longest wait first. `further` has the lanes with too few runners.
+    """
     changes = SlotChanges()
 
     def in_state(state: SlotState) -> list[int]:
@@ -63,9 +67,8 @@ def allocate_slots(
     idle, leaving = in_state("idle"), in_state("leaving")
     draining_lanes = {slots[number].lane for number in leaving}
     waiting = list(first)
-    if all(
-        request.lane in draining_lanes for request in waiting
-    ):  # those for whom they were to leave have their places
+    # The lanes that they were leaving for have been served.
+    if all(request.lane in draining_lanes for request in waiting):
         changes.stay, leaving, waiting = leaving, [], []
     free, coming = slots_max - len(slots), len(in_state("ending"))
     promised = sum(now - slots[number].since < TIME_SLICE_S for number in leaving)  # the others may take long

@@ -1,4 +1,4 @@
-"""The node's end of the socket through which a walled runner hands out, once, the sockets that it has bound."""
+"""Receives the sockets that a sandboxed runner has bound, which it passes to the node once at startup."""
 
 from __future__ import annotations
 
@@ -11,15 +11,18 @@ from typing import Final
 from thaiyyal.host.limits import EVERY_ADDRESS, RESOLVER
 
 ports_max: Final = 250
-"""That the rules name for one task: their listeners come in one message."""
+"""The maximum ports that policies may name for one task, because all listeners arrive in one message."""
 
 
 class SocketsInvalid(Exception):
-    """What came is not what was asked for."""
+    """The received sockets are not the requested ones."""
 
 
 def receive_sockets(handoff: socket.socket, ports: Sequence[int]) -> list[socket.socket]:
-    """The resolver's, then a listener for each port; none blocks. Raises SocketsInvalid, with nothing left open."""
+    """Return the DNS socket and one listener per port, all non-blocking.
+
+    Raises `SocketsInvalid`, after closing everything that was received.
+    """
     expected = [(socket.SOCK_DGRAM, socket.IPPROTO_UDP, RESOLVER)]
     expected += [(socket.SOCK_STREAM, socket.IPPROTO_TCP, (EVERY_ADDRESS, port)) for port in ports]
     descriptors: list[int] = []

@@ -1,11 +1,14 @@
-"""The system calls that namespaces do not hold, as a seccomp filter. Everything else is allowed. Pure.
+"""Builds the seccomp filters for the system calls that namespaces do not contain.
 
-Refused are: sockets of other families than Unix, IPv4 and netlink (vsock leads out of every network namespace);
-io_uring, which makes sockets without that call; the kernel's keyrings and log; control of other processes, as the
-wall's first one must end when it is told to; files with the set-user or set-group bit, which would have it outside too;
-and three large parts of the kernel that no step needs.
+The sandbox filter allows everything except:
+- Socket families other than Unix, IPv4 and netlink. For example, vsock escapes every network namespace.
+- io_uring, which can create sockets without calling `socket`.
+- The kernel's keyrings and log.
+- Control of other processes, because the sandbox's first process must exit when it is told to.
+- Setting the setuid or setgid bit, which would also apply outside the sandbox.
+- `bpf`, `perf_event_open` and `userfaultfd`, large parts of the kernel that no step needs.
 
-A process that replays has another filter, which lets it reach nothing and start nothing.
+A replay process has a different filter, which blocks all connections and new processes.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from typing import Final
 MACHINES: Final = ("x86_64", "aarch64")
 _ARCHITECTURES: Final = (0xC000003E, 0xC00000B7)
 
-# Numbers for each of MACHINES; None: it has no such call.
+# System call numbers for each of `MACHINES`. None means that the architecture lacks the call.
 _SOCKET: Final = (41, 198)
 _REFUSED: Final = {
     "add_key": (248, 217),
@@ -34,8 +37,8 @@ _REFUSED: Final = {
     "userfaultfd": (323, 282),
 }
 _UNINSPECTABLE: Final = {"io_uring_setup": (425, 425), "openat2": (437, 437)}
-"""Their arguments cannot be looked at. Who is told that the kernel lacks them takes the older calls."""
-_WITH_MODE: Final = {  # and which argument that is
+"""Calls whose arguments a filter cannot inspect. They fail with ENOSYS, so callers use the older calls."""
+_WITH_MODE: Final = {  # (numbers, index of the mode argument)
     "chmod": ((90, None), 1),
     "fchmod": ((91, 52), 1),
     "fchmodat": ((268, 53), 2),
@@ -48,7 +51,7 @@ _WITH_MODE: Final = {  # and which argument that is
 }
 
 _LOAD, _IF_EQUAL, _IF_AT_LEAST, _IF_ANY_BIT, _RETURN = 0x20, 0x15, 0x35, 0x45, 0x06
-_NUMBER, _ARCHITECTURE, _ARGUMENTS = 0, 4, 16  # places in seccomp_data
+_NUMBER, _ARCHITECTURE, _ARGUMENTS = 0, 4, 16  # offsets in seccomp_data
 _X32: Final = 0x40000000
 _SET_ID: Final = 0o6000
 
@@ -65,7 +68,7 @@ _ALLOW, _TRAP = 0x7FFF0000, 0x00030000
 
 
 def filter_for(machine: str) -> bytes:
-    """Classic BPF, as `bwrap --seccomp` reads it. `machine`: one of MACHINES."""
+    """Return the sandbox filter as classic BPF for `bwrap --seccomp`. `machine` is one of `MACHINES`."""
     at = MACHINES.index(machine)
     allow = _instruction(_RETURN, _ALLOW)
     program = _prologue(at)
@@ -88,8 +91,11 @@ def filter_for(machine: str) -> bytes:
 
 
 def filter_without_network(machine: str) -> bytes:
-    """No connection, no datagram to an address, no other process. A connection into the internet raises SIGSYS; others
-    only fail, since the C library tries Unix sockets by itself, as for the name of a user."""
+    """Return a filter that blocks connections, addressed datagrams and new processes.
+
+    An IP connection raises SIGSYS. Other connections only fail, because the C library tries Unix sockets on its own,
+    for example to look up a user name.
+    """
     at = MACHINES.index(machine)
     allow, refuse = _instruction(_RETURN, _ALLOW), _fail(errno.EPERM)
     sizes = _INTERNET_ADDRESS_BYTES
@@ -120,7 +126,7 @@ def filter_without_network(machine: str) -> bytes:
 
 
 def _prologue(at: int) -> list[bytes]:
-    """Refuses the calls of other architectures, and loads the number of this one."""
+    """Return the instructions that refuse other architectures and load the system call number."""
     program = [
         _instruction(_LOAD, _ARCHITECTURE),
         _instruction(_IF_EQUAL, _ARCHITECTURES[at], then=1),
@@ -139,7 +145,7 @@ def _on(number: int | None, *body: bytes) -> list[bytes]:
 
 
 def _instruction(code: int, value: int, *, then: int = 0, otherwise: int = 0) -> bytes:
-    """One instruction; a test skips `then` or `otherwise` of the following."""
+    """Encode one BPF instruction. A conditional jump skips `then` or `otherwise` instructions."""
     return struct.pack("HBBI", code, then, otherwise, value)
 
 

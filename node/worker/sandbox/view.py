@@ -1,7 +1,7 @@
-"""What there is to read behind a wall: the system, Python, the modules, and what the operator adds. Nothing else.
+"""Computes the only paths that a sandbox can read: the system, Python, modules, and the operator's additions.
 
-The view is built from what is needed. Where that holds something hidden, nothing is laid over it (a file that is
-replaced would shed its cover): the folder is put together from its other entries.
+If a required directory contains a hidden path, it is assembled from its other entries. Mounting over the hidden path
+would not be safe, because replacing the file would remove that mount.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ _SANDBOX_OWN_PATHS: Final = (
     "/etc/group",
 )
 _PREFIX_ENTRIES: Final = ("bin", "lib", "lib64", "libexec", "ssl", "share/zoneinfo", "pyvenv.cfg")
-"""Not all of it: `python -m venv .` makes a prefix of a project, and ~/.local is one."""
+"""The entries of a Python prefix to mount. The whole prefix may be a project (`python -m venv .`) or ~/.local."""
 _MODULE_ENDINGS: Final = (".py", ".pyc", ".so", ".dist-info", ".egg-info", ".libs")
-_LINKS_MAX: Final = 40  # on the way to one file, as the kernel has it
+_LINKS_MAX: Final = 40  # symbolic links per path, as in the kernel
 
 
 class FilesystemView:
-    """`bound` has real paths only, none below another; `links` are the symbolic links that lead to them."""
+    """The mounts of a sandbox. `bound` has non-nested real paths, and `links` the symlinks that lead to them."""
 
     def __init__(self, wanted: Iterable[str], hidden: Iterable[str]) -> None:
         self.hidden: Final = {location for path in hidden for location in _locations_of(path)}
@@ -67,12 +67,12 @@ class FilesystemView:
 
 
 def is_within(path: str, folder: str) -> bool:
-    """Is it that folder, or below it? By their spelling."""
+    """Return whether `path` is `folder` or below it, comparing only the strings."""
     return path == folder or path.startswith(folder.rstrip("/") + "/")
 
 
 def why_not_mountable(path: str) -> str:
-    """Why the operator cannot add this to the view; "" if it can be."""
+    """Return why the operator cannot make this path readable in sandboxes, or "" if it is allowed."""
     if not os.path.exists(path):
         return f"there is no {path}"
     real = os.path.realpath(path)
@@ -86,7 +86,7 @@ def why_not_mountable(path: str) -> str:
 
 
 def python_paths(environment: Mapping[str, str]) -> list[str]:
-    """What this interpreter needs to start, with the system's programs, certificates and time zones."""
+    """Return the paths that this interpreter needs, with the system's programs, certificates and time zones."""
     found = [path for pattern in _SYSTEM.split() for path in glob.glob(pattern)]
     for prefix in {sys.prefix, sys.base_prefix, sys.exec_prefix, sys.base_exec_prefix}:
         is_conda = os.path.isdir(os.path.join(prefix, "conda-meta"))  # its libraries read share/ and etc/
@@ -99,8 +99,12 @@ def python_paths(environment: Mapping[str, str]) -> list[str]:
 def module_paths(
     import_path: Sequence[str], loaded: Mapping[str, ModuleType], *, written: Sequence[str] = ()
 ) -> list[str]:
-    """What can be imported. A folder of the import path may be a home, or hold `.env`: only its modules and packages
-    count, and of those in folders where steps have `written` only what the node has `loaded` itself."""
+    """Return the paths of all importable code.
+
+    A directory on the import path may be a home directory or contain `.env`, so only its modules and packages are
+    included. In the `written` directories, which steps can modify, only the modules that the node has `loaded` are
+    included.
+    """
     found: list[str] = []
     whole: list[str] = []
     for folder in map(os.path.abspath, import_path):
@@ -134,13 +138,13 @@ def _entries(folder: str) -> list[os.DirEntry[str]]:
 
 
 def _locations_of(path: str) -> tuple[str, str]:
-    """Where it is, and where it leads if it is a link."""
+    """Return the path's own location, and its target if it is a symbolic link."""
     folder, name = os.path.split(os.path.abspath(path))
     return os.path.join(os.path.realpath(folder), name), os.path.realpath(path)
 
 
 def _follow(path: str, links: dict[str, str]) -> str:
-    """The real path; the links on the way are added to `links`."""
+    """Return the real path, and add the symbolic links on the way to `links`."""
     here, left, followed = "/", path.split("/")[::-1], 0
     while left:
         step = os.path.normpath(os.path.join(here, left.pop()))

@@ -1,8 +1,8 @@
-"""From a backlog to a runner: which one gets a task, and what goes along with it (plan, keys, secrets, links).
+"""Chooses a runner for each task, and sends the task with its plan, keys, secrets and signed links.
 
-A CPU task goes to the runner with the least work ahead of it, an I/O task to the one with the fewest; at most
-`cpu_tasks_max` and `io_tasks_max` of them are with one runner. Work of less than PACK_US counts as none, so that short
-tasks share a runner and its system calls.
+A CPU task goes to the runner with the least queued work, and an I/O task to the runner with the fewest I/O tasks. A
+runner has at most `cpu_tasks_max` and `io_tasks_max` of them. Less than `PACK_US` of queued work counts as none, so
+that short tasks share a runner and its system calls.
 """
 
 from __future__ import annotations
@@ -29,36 +29,39 @@ from node.worker.settings import WorkerSettings
 from node.worker.supervision.runner_process import RunnerProcess
 from node.worker.supervision.supervisor import RunnerSlot
 
-PACK_US: Final = 300.0  # of work; waiting for so much is cheaper than waking another process
-UNSENT_BYTES_MAX: Final = 8 * 1024 * 1024  # a runner that reads so slowly gets nothing more
+PACK_US: Final = 300.0  # Waiting for this much work is cheaper than waking another process.
+UNSENT_BYTES_MAX: Final = 8 * 1024 * 1024  # A runner with this much unread data gets no more tasks.
 
 
 class TaskKeySource(Protocol):
-    """Where a pool gets what tasks may open: a node.cluster.vault_keeper.VaultKeeper."""
+    """Provides the keys and secrets that tasks need. Implemented by `VaultManager`."""
 
     def keys(self, tenant: str) -> TenantKeys | None:
-        """The same object until they change. Raises ThaiyyalError when they cannot be had here."""
+        """Return the tenant's keys, as the same object until they change.
+
+        Raises `ThaiyyalError` if they are not available on this node.
+        """
         ...
 
     def class_key(self, tenant: str) -> bytes | None:
-        """What its marked values need. Raises ThaiyyalError."""
+        """Return the key for the tenant's classified values. Raises `ThaiyyalError`."""
         ...
 
     def secrets(self, tenant: str, names: Iterable[str]) -> dict[str, str]:
-        """Those of these that there are. Raises ThaiyyalError."""
+        """Return those of the named secrets that exist. Raises `ThaiyyalError`."""
         ...
 
 
 class SignalLinkProvider(Protocol):
-    """Where a pool gets what makes addresses for signals: a node.cluster.signal_links.LinkSource."""
+    """Provides the means to create signed links. Implemented by `SignalLinkSource`."""
 
     def convert(self, execution_id: str) -> LinkSigner:
-        """Raises ThaiyyalError when they cannot be made here."""
+        """Return the execution's link signer. Raises `ThaiyyalError` if this node cannot create links."""
         ...
 
 
 class TaskBacklog:
-    """Tasks that wait for one of the same runners."""
+    """A queue of tasks that wait for the same group of runners."""
 
     __slots__ = ("cpu", "io")
 
@@ -70,7 +73,7 @@ class TaskBacklog:
         return len(self.cpu) + len(self.io)
 
     def add(self, dispatch: Dispatch, *, in_front: bool = False) -> None:
-        """Its plan is known."""
+        """Queue a task. Its plan must be known."""
         assert dispatch.profile is not None
         waiting = self.io if dispatch.profile.kind.is_io else self.cpu
         dispatch.backlog = self
@@ -80,18 +83,18 @@ class TaskBacklog:
             waiting.append(dispatch)
 
     def remove(self, dispatch: Dispatch) -> None:
-        """It waits here."""
+        """Remove a task, which must be in this backlog."""
         (self.io if dispatch.is_io else self.cpu).remove(dispatch)
 
     def take_all(self) -> list[Dispatch]:
-        """Nothing waits here any more."""
+        """Remove and return all tasks."""
         taken = [*self.cpu, *self.io]
         self.cpu.clear()
         self.io.clear()
         return taken
 
     def spread(self, runners: Sequence[RunnerSlot], settings: WorkerSettings) -> dict[int, list[Dispatch]]:
-        """Take out what these runners have room for; by their places in `runners`."""
+        """Remove the tasks that the runners have capacity for, and return them by index in `runners`."""
         usable = [
             (index, runner)
             for index, runner in enumerate(runners)
@@ -114,7 +117,7 @@ class TaskBacklog:
 
 
 class TaskAssigner:
-    """Gives tasks to runners. One that cannot go ends by `finish`, or waits for its plan again."""
+    """Sends tasks to runners. A task that cannot be sent ends through `finish`, or waits for its plan."""
 
     def __init__(
         self,
@@ -137,7 +140,7 @@ class TaskAssigner:
         self._next_ticket = 1
 
     def assign(self, runner: RunnerSlot, batch: list[Dispatch]) -> None:
-        """In one system call."""
+        """Send a batch of tasks to a runner in one system call."""
         process = runner.process
         assert process is not None
         frames = bytearray()
@@ -149,7 +152,7 @@ class TaskAssigner:
         with_egress_policy: set[int] = set()
         classified: dict[int, tuple[bytes, TaskKeys]] = {}
         hidden: dict[int, tuple[tuple[str, str], ...]] = {}
-        is_encrypted: dict[str, bool] = {}  # of the tenants in this batch
+        is_encrypted: dict[str, bool] = {}  # by tenant, for this batch
         now = clocks.awake()
         known_hash = b""
         has_new_plans = False
@@ -160,7 +163,7 @@ class TaskAssigner:
                 continue
             start_by = may_write_until if dispatch.frame.effect == "write" else math.inf
             if start_by < math.inf and clocks.elapsed() >= start_by:
-                # After a pause of this process what waited here for its plan or a runner goes on before any timer.
+                # After a process pause, tasks that waited for a plan or a runner get here before the lease timer fires.
                 self._finish(dispatch, dispatch.lost("no_leader", "the worker has no leader", started=False))
                 continue
             task, tenant, profile = dispatch.frame.task, dispatch.frame.tenant, dispatch.profile
@@ -238,7 +241,7 @@ class TaskAssigner:
 
     @staticmethod
     def _send_keys(keys: TenantKeys | None, process: RunnerProcess, frames: bytearray) -> bool:
-        """Are the values of this tenant sealed? Then its runner gets the keys before the tasks, if it lacks them."""
+        """Add the tenant's keys to `frames` if the runner lacks them. Return whether the tenant has keys."""
         if keys is None:
             return False
         if process.keys.get(keys.tenant) is not keys:
@@ -248,7 +251,7 @@ class TaskAssigner:
 
 
 def release(dispatch: Dispatch) -> None:
-    """The task is no longer with its runner."""
+    """Remove the task from its runner's bookkeeping."""
     runner = dispatch.runner
     assert runner is not None
     del runner.tasks[dispatch.ticket]
@@ -268,7 +271,7 @@ def _spread(
 ) -> None:
     """Move tasks from the backlog into the batches of the least loaded slots.
 
-    `loads` are (load, slot, room). Loads up to `negligible` count as equal; of equal ones the lowest slot is taken.
+    `loads` holds (load, slot, free capacity). Loads up to `negligible` count as equal, and the lowest slot wins a tie.
     """
     heap = [
         (load if load > negligible else negligible, slot, capacity, load)

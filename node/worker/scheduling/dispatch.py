@@ -1,4 +1,4 @@
-"""A task's way through a pool, and the errors that a pool gives to tasks by itself."""
+"""The state of a task in a pool, and the errors that the pool itself assigns to tasks."""
 
 from __future__ import annotations
 
@@ -29,14 +29,16 @@ if TYPE_CHECKING:
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
-UNKNOWN_COST_US: Final = 1000.0  # of a segment that has not run yet: spread its tasks rather than queue them
-OVERHEAD_US: Final = 10.0  # of a task beside its steps
-COST_DECAY: Final = 0.9  # of the old estimate when a task took less; one that took more counts at once
+# Assumed for a segment that has not run yet, so that its tasks are spread and not queued.
+UNKNOWN_COST_US: Final = 1000.0
+OVERHEAD_US: Final = 10.0  # per task, in addition to its steps
+# The weight of the old estimate after a faster task. A slower task replaces the estimate.
+COST_DECAY: Final = 0.9
 
 
 @dataclass(slots=True, eq=False)
 class SegmentProfile:
-    """A segment of a plan, and what one of its tasks is likely to take."""
+    """A segment of a plan, with the estimated duration of its tasks."""
 
     kind: SegmentKind
     cost_us: float = UNKNOWN_COST_US
@@ -56,21 +58,20 @@ class Dispatch:
     key: TaskKey
     wall_s: float
     profile: SegmentProfile | None = None  # once the plan is known
-    backlog: TaskBacklog | None = None  # in which it waits, or waited last
-    runner: RunnerSlot | None = None  # that has it now
-    ticket: int = 0  # there; 0: with none
+    backlog: TaskBacklog | None = None  # where it waits, or last waited
+    runner: RunnerSlot | None = None  # the runner that it is assigned to
+    ticket: int = 0  # its ID in that runner; 0 if unassigned
     assigned_at: float = 0.0  # monotonic
-    cost_us: float = 0.0  # what it was expected to take when it was handed out
+    cost_us: float = 0.0  # estimated duration at the time of assignment
     times_assigned: int = 0
-    stop: ToStop | None = None  # once its end was asked for
-    gently: bool = False  # … but not at the price of its runner
+    stop: ToStop | None = None  # set when a stop is requested
+    gently: bool = False  # The stop must not kill the runner.
     returns_to_leader: bool = False  # If its runner does not start it, it returns to the leader.
-    requests: dict[str, dict[str, str | int]] | None = None  # step -> what its span says of its HTTP request
-    access_session: AccessSession | None = None  # if its steps may want something of the door
-    linked_secrets: dict[str, Any] | None = (
-        None  # the linked secrets that its templates read, once they are fetched
-    )
-    hosted: HostedTask | None = None  # if its last step is a package's
+    requests: dict[str, dict[str, str | int]] | None = None  # step -> span attributes of its HTTP request
+    access_session: AccessSession | None = None  # set if its steps may use the access broker
+    # the linked secrets that its templates read, once they are fetched
+    linked_secrets: dict[str, Any] | None = None
+    hosted: HostedTask | None = None  # set if its last step comes from a package
 
     @property
     def is_io(self) -> bool:
@@ -79,15 +80,15 @@ class Dispatch:
 
     @property
     def allowed_s(self) -> float:
-        """How long it may take, with what it has waited for stores."""
+        """The task's time limit, extended by the time that it has waited for secret stores."""
         return self.wall_s if self.access_session is None else self.wall_s + self.access_session.waited_s
 
     def has_started(self, cpu_last_started: int) -> bool:
-        """False only if it certainly has not. I/O tasks start as soon as their runner reads them."""
+        """Return whether the task may have started. I/O tasks start as soon as their runner reads them."""
         return self.is_io or self.ticket <= cpu_last_started
 
     def error(self, code: str, message: str, *, retryable: bool = True) -> StepError:
-        """An error from outside the step, in the form of the language's own."""
+        """Build an error that arose outside the step, in the same form as the language's own errors."""
         kind = self.profile.kind if self.profile is not None else None
         return make_task_error(kind, code, message, retryable=retryable)
 
@@ -98,7 +99,7 @@ class Dispatch:
         return f"the step took longer than {self.wall_s:g} s"
 
     def failed(self, error: StepError, *, ran_s: float | None = None) -> TaskOutcome:
-        """The outcome of a task that ended with this error, without results. `ran_s`: for so long, about."""
+        """Build the outcome of a task that failed without results. `ran_s` is its approximate run time."""
         result = error_result(error)
         if ran_s is not None:
             result = msgspec.structs.replace(result, usage=Usage(wall_us=int(ran_s * 1e6)))

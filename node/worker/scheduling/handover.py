@@ -1,9 +1,11 @@
-"""How a pool parts with tasks when its node leaves. The leader says which (node/coordinator/leader/departures.py).
-The writes of an ending execution are also given back.
+"""Releases a pool's tasks when its node leaves the cluster.
 
-given back   it has certainly not begun, and never will here; one that has begun goes on
-given up     another node runs it anew: it is asked to stop, and if it does not, it ends with its runner, but only
-             when that has nothing else that counts
+The leader chooses the tasks (node/coordinator/leader/workers/drain_deadlines.py). It also has the writes of an ending
+execution given back. There are two ways to release a task:
+
+- Give back: a task that has not started never starts here. A task that has started continues.
+- Give up: another node runs the task again, so it is asked to stop. If it does not, its runner is killed, but only when
+  all other tasks of that runner are given up too.
 """
 
 from __future__ import annotations
@@ -20,11 +22,11 @@ from node.worker.supervision.supervisor import KillReason
 
 NODE_LEAVING_REASON: Final = "the node leaves"
 CHECK_INTERVAL_S: Final = 0.2
-"""Between two looks at what was given up and goes on: so long a step has to stop by itself, too."""
+"""The interval between checks of the given-up tasks, which is also the time that they get to stop."""
 
 
 class TaskHandover:
-    """Of one pool, whose tasks it reads and ends by `stop`."""
+    """Gives back or gives up the tasks of one pool, using the pool's `stop` callback."""
 
     def __init__(
         self,
@@ -38,14 +40,13 @@ class TaskHandover:
         self._given_up: set[Dispatch] = set()
 
     def give_back(self, keys: Iterable[TaskKey], *, cancelled: bool) -> None:
-        """Those that have not begun end as Lost with `started=False`; whether one has, its runner knows best."""
+        """Report unstarted tasks as lost. For an assigned task, its runner decides whether it has started."""
         runners = []
         for dispatch in self._known(keys):
             if dispatch.stop is not None:
                 continue
-            if (
-                not dispatch.times_assigned
-            ):  # to be without a runner proves nothing: its outcome may be held back
+            # Having no runner would prove nothing, because the task's outcome may be delayed.
+            if not dispatch.times_assigned:
                 self._stopper.abandoned_writes[dispatch.key] = ("not_taken", NODE_LEAVING_REASON, False)
                 self._stop(dispatch, "cancelled", NODE_LEAVING_REASON)
                 continue
@@ -59,7 +60,7 @@ class TaskHandover:
                 runner.process.send(encode_frame(ToReturn()))
 
     def give_up(self, keys: Iterable[TaskKey]) -> None:
-        """Nobody waits for these any more. A write among them is stopped as by a cancel: it must not go on."""
+        """Stop tasks whose results nobody waits for. Writes must not continue, so they are stopped forcibly."""
         was_checking = bool(self._given_up)
         for dispatch in self._known(keys):
             if dispatch.stop is None:
@@ -71,14 +72,17 @@ class TaskHandover:
             asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._kill_abandoned_runners)
 
     def has_given_up(self, dispatch: Dispatch) -> bool:
-        """Then its end is seen to here, whoever else asks for it."""
+        """Return whether the task was given up, in which case other cancellations must leave it alone."""
         return dispatch in self._given_up
 
     def _known(self, keys: Iterable[TaskKey]) -> Iterable[Dispatch]:
         return (dispatch for key in keys if (dispatch := self._tasks.get(key)) is not None)
 
     def _kill_abandoned_runners(self) -> None:
-        """A step that computes hears no stop. It would keep its node from ending until the time is over."""
+        """Kill the runners that have only given-up tasks.
+
+        A CPU-bound step does not notice a stop request, and would delay the node's shutdown until the deadline.
+        """
         self._given_up = {each for each in self._given_up if self._tasks.get(each.key) is each}
         for dispatch in self._given_up:
             runner = dispatch.runner

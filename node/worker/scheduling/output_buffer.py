@@ -1,5 +1,4 @@
-"""What a pool has for its owner (outcomes, heartbeats, lines of steps), collected and delivered once per turn of the
-loop."""
+"""Buffers a pool's outcomes, heartbeats and log lines, and delivers them once per loop iteration."""
 
 from __future__ import annotations
 
@@ -23,7 +22,7 @@ OnResults = Callable[[list[TaskOutcome]], None]
 
 
 class PoolOutputBuffer:
-    """Of one pool."""
+    """Collects the output of one pool and passes it to the owner's callbacks in batches."""
 
     def __init__(
         self,
@@ -35,7 +34,7 @@ class PoolOutputBuffer:
         self._on_heartbeats = on_heartbeats
         self._on_logs = on_logs
         self.outcomes: list[TaskOutcome] = []
-        """That are not delivered yet."""
+        """Outcomes that have not been delivered yet."""
         self._heartbeats: list[TaskHeartbeat] = []
         self._log_lines: list[LogLine] = []
         self._delivery_is_scheduled = False
@@ -59,15 +58,14 @@ class PoolOutputBuffer:
         assert runner.process is not None
         ticket = runner.process.page.words[CPU_TICKET]
         if runner.process.keys or runner.process.has_secrets:
-            text = WITHHELD  # it came past the runner's own code, which would have sealed it
+            text = WITHHELD  # The line bypassed the runner code that would have encrypted it.
         named: Stream = "stderr" if stream == "stderr" else "stdout"
         self._add_line(runner, FromLog(ticket, named, text))
 
     def take_log(self, runner: RunnerSlot, message: FromLog) -> None:
         assert runner.process is not None
-        is_stray = (
-            runner.is_sandboxed and message.ticket not in runner.tasks
-        )  # as those of a step's threads are
+        # for example, from a thread that a step started
+        is_stray = runner.is_sandboxed and message.ticket not in runner.tasks
         if not is_stray or runner.process.output_budget_allows(len(message.text) + 1):
             self._add_line(runner, message)
 
@@ -111,7 +109,7 @@ class PoolOutputBuffer:
 
 
 def log_to_logger(lines: Iterable[LogLine]) -> None:
-    """What steps log and print, as lines of the node's own log."""
+    """Write the log lines and printed output of steps to the node's own log."""
     for line in lines:
         level = logging.WARNING if line.stream == "stderr" else logging.INFO
         extra: dict[str, object] = {"event": f"step.{line.stream}", "runner_pid": line.runner_pid}

@@ -1,10 +1,11 @@
-"""Tasks that wait for secrets: before they get a runner, and in one.
+"""Tracks the tasks that wait for secrets, either before they get a runner or inside one.
 
-    plan known ──► the rules are asked for each `secrets.NAME` ──► linked ones are fetched ──► backlog
-                                  └──► refused                              └──► denied by the store
+    plan known ──► policy check for each `secrets.NAME` ──► fetch linked secrets ──► backlog
+                                  └──► refused                      └──► denied by the store
 
-What a step will ask for by `ctx.secret` is fetched here too, where the stores expect that it would wait for it. One
-that waits in its runner all the same has a stand-in started for that runner. Leaders hear of each wait, as a heartbeat.
+Secrets that a step is likely to request with `ctx.secret` are prefetched too, if it would otherwise have to wait for
+them. If a step waits in its runner anyway, an extra runner is started to make up for it. Each wait is reported to the
+leader as a heartbeat.
 """
 
 from __future__ import annotations
@@ -24,27 +25,27 @@ from node.worker.scheduling.dispatch import Dispatch
 log = logging.getLogger("thaiyyal.worker")
 
 waiting_max: Final = 10_000
-"""Tasks that wait for stores and leave their room to others; further ones count as any that are here."""
+"""The maximum number of waiting tasks that do not count against the pool's capacity."""
 extra_runners_max: Final = 16
-"""Runners beyond the slots, for those in which steps wait for stores."""
+"""The maximum number of extra runners that make up for those in which steps wait for secret stores."""
 CHECK_INTERVAL_S: Final = 1.0
-_LINGER_CHECKS: Final = 30  # a stand-in stays so long after it was needed
+_LINGER_CHECKS: Final = 30  # An extra runner stays for this many checks after it was last needed.
 
 
 class PendingSecretsListener(Protocol):
-    """The pool."""
+    """The callbacks that `PendingSecrets` needs from its pool."""
 
     def on_secrets_resolved(self, dispatch: Dispatch, error: StepError | None) -> None:
-        """A task that was kept has its secrets, or fails."""
+        """Continue a deferred task, which now has its secrets or has failed with `error`."""
 
     def on_waiting(self, heartbeat: TaskHeartbeat) -> None: ...
 
     def on_extra_runners(self, count: int) -> None:
-        """From here on so many runners are wanted beyond the slots."""
+        """Set the number of runners that are needed in addition to the slots."""
 
 
 class PendingSecrets:
-    """Of one pool."""
+    """Defers the tasks of one pool until their secrets are fetched."""
 
     def __init__(
         self,
@@ -56,7 +57,7 @@ class PendingSecrets:
         self._access_broker = access_broker
         self._listener = listener
         self._tasks = tasks
-        self._io_share = max(io_tasks_max // 2, 1)  # so many that await fill a runner
+        self._io_share = max(io_tasks_max // 2, 1)  # This many waiting I/O tasks count as one blocked runner.
         self.fetches: dict[Dispatch, asyncio.Task[None]] = {}
         self._waiting: dict[TaskKey, AccessSession] = {}
         self._extra_runners = 0
@@ -65,11 +66,14 @@ class PendingSecrets:
 
     @property
     def extra_capacity(self) -> int:
-        """How many more tasks the pool takes for those that wait."""
+        """The number of additional tasks that the pool accepts because others are waiting."""
         return min(len(self._waiting), waiting_max)
 
     def defer_if_needed(self, dispatch: Dispatch) -> bool:
-        """False: it may go to a runner now. True: `on_passed` follows, unless it is forgotten."""
+        """Check and fetch the task's secrets. Return False if the task can go to a runner now.
+
+        Otherwise `on_secrets_resolved` is called for the task, unless `forget` is called first.
+        """
         session, access_broker = dispatch.access_session, self._access_broker
         if session is None:
             return False
@@ -93,8 +97,10 @@ class PendingSecrets:
         return True
 
     def secrets(self, dispatch: Dispatch) -> dict[str, Any] | None:
-        """What goes to the runner with a task that has passed. None: it is kept after all, as one of them has been
-        linked since. Raises ThaiyyalError."""
+        """Return the secrets to send with a task that has passed the checks. Raises `ThaiyyalError`.
+
+        Return None if the task is deferred after all, because one of its secrets has since been linked to a store.
+        """
         session = dispatch.access_session
         if session is None:
             return {}
@@ -106,14 +112,14 @@ class PendingSecrets:
         return found
 
     def forget(self, dispatch: Dispatch) -> bool:
-        """The task is kept no more; False if it was not."""
+        """Cancel the fetch for a deferred task. Return False if the task was not deferred."""
         work = self.fetches.pop(dispatch, None)
         if work is not None:
             work.cancel()
         return work is not None
 
     def close(self) -> None:
-        """No more is told."""
+        """Stop the periodic reports."""
         if self._timer is not None:
             self._timer.cancel()
 
@@ -134,7 +140,7 @@ class PendingSecrets:
             if found.setdefault(name, value) != value:
                 found[step_secret_key(name, step)] = value
         for step, name in expected:
-            with contextlib.suppress(ThaiyyalError):  # the step hears of it, should it ask
+            with contextlib.suppress(ThaiyyalError):  # The step gets the error if it requests the secret.
                 await self._access_broker.fetch(session, step, "secret", name)
         dispatch.linked_secrets = (dispatch.linked_secrets or {}) | found
         session.waited_before = 0.0
@@ -152,7 +158,7 @@ class PendingSecrets:
     # ---- waits
 
     def wait_has_changed(self, session: AccessSession) -> None:
-        """For `Visit.on_wait`."""
+        """Record and report a change in what an attempt waits for. Used as `AccessSession.on_wait`."""
         if session.waits_for:
             self._waiting[session.key] = session
             if self._timer is None:
@@ -166,7 +172,7 @@ class PendingSecrets:
         self._listener.on_waiting(TaskHeartbeat(*session.key, None, session.waits_for))
 
     def _check_waits(self) -> None:
-        """Say each wait again, as the leader may be a new one; and see to the stand-ins."""
+        """Report each wait again, because the leader may have changed, and adjust the extra runners."""
         blocking = awaiting = 0
         for key, session in self._waiting.items():
             self._report_wait(session)

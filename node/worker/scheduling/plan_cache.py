@@ -1,7 +1,7 @@
-"""What a pool knows of plans: definitions, the kinds of their segments, and the tasks that wait for either.
+"""Caches a pool's workflow definitions and their segments, and queues the tasks that wait for them.
 
-A definition is fetched once and kept while there is room, and as long as tasks wait for its plan. One runner is asked
-for the kinds of its segments; until it has answered, these tasks wait here.
+A definition is fetched once. It stays cached while the limits allow, and always while tasks wait for it. One runner
+compiles it and reports the kinds of its segments. Its tasks wait here until then.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from node.worker.supervision.supervisor import RunnerSlot
 log = logging.getLogger("thaiyyal.worker")
 
 FetchPlan = Callable[[bytes], Awaitable[bytes]]
-"""Plan hash -> the definition's canonical JSON. May raise: then the tasks that need it end as lost."""
+"""A function that returns the canonical JSON for a plan hash. If it raises, the waiting tasks are lost."""
 
 
 @dataclass(slots=True)
 class PoolPlan:
-    """A definition, and what a runner said of it: neither `segments` nor `error` means no answer yet."""
+    """A cached definition. `segments` and `error` are both None until a runner has compiled it."""
 
     definition: bytes
     packages: tuple[PackageDescription, ...] = ()
@@ -48,7 +48,7 @@ class PoolPlanCache:
         describe_package: Callable[[str], Awaitable[PackageDescription]] | None = None,
         is_needed: Callable[[bytes], bool] = lambda plan_hash: False,
     ) -> None:
-        """`is_needed`: by a task that waits elsewhere; such a plan is kept beyond the bounds."""
+        """Create the cache. A plan for which `is_needed` is true has tasks elsewhere, and is never evicted."""
         self._describe_package = describe_package
         self._is_needed = is_needed
         self._settings = settings
@@ -62,11 +62,11 @@ class PoolPlanCache:
 
     @property
     def waiting(self) -> int:
-        """Tasks that wait for a plan."""
+        """The number of tasks that wait for a plan."""
         return sum(map(len, self._waiting.values()))
 
     def compiled(self, plan_hash: bytes) -> PoolPlan | None:
-        """The plan, if a runner has answered for it."""
+        """Return the plan if a runner has reported its segments or a compile error."""
         plan = self._known.get(plan_hash)
         if plan is None or (plan.segments is None and plan.error is None):
             return None
@@ -74,7 +74,7 @@ class PoolPlanCache:
         return plan
 
     def wait(self, dispatch: Dispatch) -> None:
-        """Keep the task until the plan is answered for, and see to it that it will be."""
+        """Queue the task until its plan is compiled, and start fetching or compiling the plan."""
         plan_hash = dispatch.frame.task.plan_hash
         self._waiting.setdefault(plan_hash, []).append(dispatch)
         if plan_hash in self._known:
@@ -86,7 +86,7 @@ class PoolPlanCache:
             )
 
     def forget(self, dispatch: Dispatch) -> bool:
-        """The task waits no more; False if it did not."""
+        """Remove a waiting task. Return False if it was not waiting."""
         waiting = self._waiting.get(dispatch.frame.task.plan_hash, [])
         if dispatch not in waiting:
             return False
@@ -94,9 +94,9 @@ class PoolPlanCache:
         return True
 
     def on_compiled(self, message: FromPlan) -> list[Dispatch]:
-        """A runner has answered; the tasks that waited for it."""
+        """Record a runner's response, and return the tasks that waited for it."""
         plan = self._known.get(message.plan_hash)
-        if plan is None:  # forgotten meanwhile: whoever waits for it has it fetched again
+        if plan is None:  # Evicted in the meantime. The next task that needs it fetches it again.
             return []
         if message.error is not None:
             plan.error = message.error
@@ -105,7 +105,7 @@ class PoolPlanCache:
         return self._waiting.pop(message.plan_hash, [])
 
     def forget_package(self, pin: str, runners: list[RunnerSlot]) -> None:
-        """It is removed, and may come again with other steps."""
+        """Evict the plans that use a removed package, which may be added again with different steps."""
         for plan_hash, plan in list(self._known.items()):
             if plan_hash not in self._waiting and any(each.pin == pin for each in plan.packages):
                 self._bytes -= len(self._known.pop(plan_hash).definition)
@@ -113,21 +113,23 @@ class PoolPlanCache:
                     process.forget_plan(plan_hash)
 
     def request_pending(self) -> None:
-        """A runner came or went: ask for plans that nobody is asked for."""
+        """Request the awaited plans that no runner is compiling. Call when a runner starts or exits."""
         for plan_hash in list(self._waiting):
             if plan_hash in self._known:
                 self._request_compile(plan_hash)
 
     def frames_for(self, process: RunnerProcess, plan_hash: bytes) -> bytearray | None:
-        """What makes a runner know the plan; None if the definition was forgotten here and there. `frames_to_forget` is
-        to follow."""
+        """Return the frames that load the plan into a runner, or None if neither side has it any more.
+
+        The caller must follow up with `frames_to_forget`.
+        """
         plan = self._known.get(plan_hash)
         if plan is None:
             return bytearray() if plan_hash in process.plans else None
         return process.frames_for_plan(plan_hash, plan.definition, plan.packages)
 
     def frames_to_forget(self, process: RunnerProcess) -> bytearray:
-        """What keeps the plans of a runner to the bounds. After the tasks that were sent with them."""
+        """Return the frames that evict a runner's excess plans. Send them after the tasks that use the plans."""
         return process.frames_to_forget(
             plans_max=self._settings.plans_max, bytes_max=self._settings.plan_bytes_max
         )
@@ -148,7 +150,7 @@ class PoolPlanCache:
                 if describe_package is None
                 else [await describe_package(pin) for pin in pins_in(definition)]
             )
-        except Exception as error:  # the edge of this task: whoever waits for the plan is told
+        except Exception as error:  # Any failure is reported to the waiting tasks.
             log.warning(
                 "plan not available",
                 extra={"event": "worker.plan_unavailable", "plan": plan_hash.hex(), "error": str(error)},
@@ -163,7 +165,10 @@ class PoolPlanCache:
         self._request_compile(plan_hash)
 
     def _evict(self) -> None:
-        """Keep to the bounds. What tasks wait for stays: the runner that is asked for it answers only once."""
+        """Evict the least recently used plans until the cache is within its limits.
+
+        Awaited plans stay, because the runner that compiles one responds only once.
+        """
         settings = self._settings
         for plan_hash in list(self._known):
             if len(self._known) <= settings.plans_max and self._bytes <= settings.plan_bytes_max:
@@ -172,7 +177,7 @@ class PoolPlanCache:
                 self._bytes -= len(self._known.pop(plan_hash).definition)
 
     def _request_compile(self, plan_hash: bytes) -> None:
-        """Send the definition to one runner, unless one has it to answer; with none ready, a later one is asked."""
+        """Send the definition to one runner, unless one is compiling it. If none is ready, it is sent later."""
         if any(plan_hash in runner.pending_plans for runner in self._runners):
             return
         ready = [runner for runner in self._runners if runner.can_be_used]
@@ -180,7 +185,7 @@ class PoolPlanCache:
             return
         runner = min(ready, key=lambda runner: (runner.is_slow, runner.cpu))
         assert runner.process is not None
-        runner.process.forget_plan(plan_hash)  # it may have it from before: its answer is what is missing
+        runner.process.forget_plan(plan_hash)  # Resend it even if the runner has it, to get a response.
         runner.pending_plans.add(plan_hash)
         frames = self.frames_for(runner.process, plan_hash)
         assert frames is not None

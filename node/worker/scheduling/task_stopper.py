@@ -1,6 +1,6 @@
-"""Ends tasks that are with runners, because they are asked to or take too long: kindly first, then with their runner.
+"""Stops cancelled and overdue tasks, first cooperatively and then by killing their runner.
 
-A runner whose CPU task takes long gets no more of them, and those behind it come back.
+A runner whose CPU task is slow gets no more CPU tasks, and returns those that are queued.
 """
 
 from __future__ import annotations
@@ -23,32 +23,33 @@ from node.worker.supervision.supervisor import KillReason, LostRunner, RunnerSlo
 from node.worker.supervision.watchdog import RunnerHealth, blocks_loop, check_runner
 from node.worker.task_errors import was_cancelled
 
-WATCH_INTERVAL_S: Final = 0.02  # while tasks are out; a limit is noticed so much late at most
-ASSIGNMENTS_MAX: Final = 3  # a task that never started but whose runners keep dying is given up after so many
+# Runners with tasks are checked this often, so a limit is noticed at most this late.
+WATCH_INTERVAL_S: Final = 0.02
+ASSIGNMENTS_MAX: Final = 3  # An unstarted task is reported as lost after this many of its runners have died.
 
 
 class TaskStopper:
-    """Of one pool."""
+    """Enforces the stop requests and time limits of one pool."""
 
     def __init__(self, settings: WorkerSettings, runners: Callable[[], Sequence[RunnerSlot]]) -> None:
         self._settings = settings
         self._runners = runners
         self.abandoned_writes: Final[dict[TaskKey, tuple[LostCode, str, bool]]] = {}
-        """Writes that are being stopped, as nobody may be waiting for them: (code, reason, had it a runner)."""
+        """Writes being stopped because the leader may have given them up: (code, reason, may have started)."""
         self.timer: asyncio.TimerHandle | None = None
 
     def watch(self) -> None:
-        """Runners have tasks."""
+        """Start the periodic check if it is not running. Call after assigning tasks."""
         if self.timer is None:
             self.timer = asyncio.get_running_loop().call_later(WATCH_INTERVAL_S, self._watch)
 
     def close(self) -> None:
-        """Watch no more."""
+        """Stop the periodic check."""
         if self.timer is not None:
             self.timer.cancel()
 
     def request_stop(self, dispatch: Dispatch) -> None:
-        """Tell its runner of `dispatch.stop`, and see to it."""
+        """Send `dispatch.stop` to the task's runner, and enforce it after the grace period."""
         assert dispatch.runner is not None
         assert dispatch.runner.process is not None
         assert dispatch.stop is not None
@@ -58,10 +59,11 @@ class TaskStopper:
         loop.call_later(settings.stop_grace_s, self._enforce_stop, dispatch, dispatch.ticket, deadline)
 
     def _enforce_stop(self, dispatch: Dispatch, ticket: int, deadline: float) -> None:
-        """The grace period is over: a task that is still there takes its runner with it.
+        """Kill the runner of a task that has not stopped within the grace period.
 
-        Not an I/O step whose runner is only slow: the steps beside it would be in doubt for nothing. The runner itself
-        says when a step does not let itself be cancelled. A write that is lost has no such time.
+        An I/O task whose runner is merely slow gets time until `deadline`, because a kill would needlessly put the
+        other steps in doubt. The runner itself reports steps that suppress their cancellation. An abandoned write gets
+        no extra time.
         """
         runner = dispatch.runner
         if runner is None or dispatch.ticket != ticket or dispatch.stop is None or dispatch.gently:
@@ -81,7 +83,7 @@ class TaskStopper:
         runner.kill(KillReason("runner_replaced", reason, ticket, error))
 
     def _watch(self) -> None:
-        """Look at what the runners are doing, every WATCH_INTERVAL_S while tasks are with them."""
+        """Check all runners. Repeats every `WATCH_INTERVAL_S` while any of them has tasks."""
         self.timer = None
         runners = self._runners()
         if not any(runner.tasks for runner in runners):
@@ -90,7 +92,7 @@ class TaskStopper:
         now_ns = time.monotonic_ns()
         for runner in runners:
             if not runner.tasks or runner.process is None or runner.kill_reason is not None:
-                continue  # one that is leaving keeps its limits
+                continue  # Surplus runners are not skipped: their limits still apply.
             verdict = check_runner(runner, runner.process.page.words, now_ns, self._settings)
             if isinstance(verdict, KillReason):
                 runner.kill(verdict)
@@ -100,7 +102,7 @@ class TaskStopper:
                     runner.process.send(encode_frame(ToReturn()))
 
     def on_stuck(self, runner: RunnerSlot, ticket: int) -> None:
-        """The runner says that this step swallows its cancellation."""
+        """Kill a runner that reports a step that suppresses its cancellation, unless the stop is gentle."""
         dispatch = runner.tasks.get(ticket)
         if dispatch is None or dispatch.gently:
             return
@@ -110,7 +112,10 @@ class TaskStopper:
         runner.kill(KillReason("runner_replaced", reason, ticket, error))
 
     def lost_write(self, dispatch: Dispatch, outcome: TaskOutcome) -> TaskOutcome:
-        """A write that was stopped for want of a leader is in doubt, unless it never started or ended by itself."""
+        """Turn the cancellation of an abandoned write into a loss, which is in doubt if the write started.
+
+        A write that finished before it was stopped keeps its outcome.
+        """
         abandoned = self.abandoned_writes.pop(dispatch.key, None)
         if abandoned is None or outcome.result is None:
             return outcome
@@ -122,7 +127,7 @@ class TaskStopper:
 
 
 def outcome_after_runner_loss(lost: LostRunner, ticket: int, *, started: bool) -> TaskOutcome | None:
-    """Of a task of a runner that is gone; None: it is handed out again."""
+    """Return the outcome of a lost runner's task, or None if the task should be reassigned."""
     dispatch, kill_reason = lost.tasks[ticket], lost.kill_reason
     if kill_reason is not None and kill_reason.ticket == ticket and kill_reason.error is not None:
         return dispatch.failed(kill_reason.error, ran_s=clocks.awake() - dispatch.assigned_at)
@@ -134,7 +139,7 @@ def outcome_after_runner_loss(lost: LostRunner, ticket: int, *, started: bool) -
 
 
 def _cause(lost: LostRunner) -> tuple[LostCode, str]:
-    """Why a runner is gone: code and text."""
+    """Return the code and the message that explain why a runner was lost."""
     if lost.kill_reason is not None:
         return lost.kill_reason.code, f"the runner was killed: {lost.kill_reason.reason}"
     if lost.status == -signal.SIGKILL:

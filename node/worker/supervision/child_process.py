@@ -1,4 +1,4 @@
-"""A child of the node that runs the code of users, a runner or a host: started, spoken to, killed, buried."""
+"""Starts, talks to, kills and reaps a child process that runs user code: a runner or a package host."""
 
 from __future__ import annotations
 
@@ -14,22 +14,24 @@ from typing import IO, Final, NamedTuple
 from node.descriptors import open_process
 
 READ_BYTES: Final = 256 * 1024
-OUTPUT_LINE_BYTES_MAX: Final = 8192  # of what C code writes to a runner's standard streams
-OUTPUT_BYTES_PER_S_MAX: Final = 65_536  # beyond it lines are dropped, with one that says so
+OUTPUT_LINE_BYTES_MAX: Final = 8192  # for output that C code writes to the standard streams
+OUTPUT_BYTES_PER_S_MAX: Final = 65_536  # Further lines are dropped, with a notice.
 SANDBOX_EXIT_GRACE_S: Final = 1.0
 
 
 class LaunchSpec(NamedTuple):
-    """What puts a runner behind a wall or below a keeper: the words before its own command, and the descriptors that
-    they name."""
+    """The command prefix that runs a child in a sandbox or under a limit supervisor.
+
+    `descriptors` are the file descriptors that the prefix refers to.
+    """
 
     command: Sequence[str] = ()
     descriptors: tuple[int, ...] = ()
-    has_limit_supervisor: bool = False  # the child is held/keeper.py
+    has_limit_supervisor: bool = False  # The child is the limit supervisor.
 
 
 class ChildProcess:
-    """The process and the sockets to it. A subclass makes sense of what it says."""
+    """A child process and its sockets. Subclasses interpret its messages."""
 
     def __init__(
         self,
@@ -39,8 +41,11 @@ class ChildProcess:
         *,
         is_sandboxed: bool,
     ) -> None:
-        """Starts `launch` at once, with its inbox and outbox before the arguments. Needs a running event loop; call it
-        on the thread that lives longest, because the death of the starting thread ends the child. Raises OSError."""
+        """Start the process, passing its inbox and outbox descriptors before `arguments`.
+
+        This needs a running event loop. Call it on the longest-lived thread, because the child is killed when the
+        thread that started it exits. Raises `OSError`.
+        """
         self._loop = asyncio.get_running_loop()
         self._unsent = bytearray()
         self._is_readable = True
@@ -68,15 +73,15 @@ class ChildProcess:
         self._watch()
 
     def _on_data(self, received: bytes) -> None:
-        """It has sent this."""
+        """Handle bytes received from the child."""
         raise NotImplementedError
 
     def _on_output_line(self, stream: str, text: str) -> None:
-        """A line on its standard output or error."""
+        """Handle a line from the child's standard output or standard error."""
         raise NotImplementedError
 
     def _on_exit(self, status: int) -> None:
-        """All that it has sent was taken."""
+        """Handle the child's exit. All of its messages have been delivered by now."""
         raise NotImplementedError
 
     def _watch(self) -> None:
@@ -92,11 +97,11 @@ class ChildProcess:
 
     @property
     def unsent_bytes(self) -> int:
-        """What the runner has not taken yet: it does not read fast enough."""
+        """The number of bytes that are buffered because the child reads too slowly."""
         return len(self._unsent)
 
     def send(self, frames: bytes | bytearray) -> None:
-        """Hand over one or several frames, in one system call when the socket takes them."""
+        """Send one or more frames, in a single system call if the socket accepts them."""
         if self.is_dead:
             return
         if self._unsent:
@@ -106,17 +111,17 @@ class ChildProcess:
             sent = self._inbox.send(frames)
         except BlockingIOError:
             sent = 0
-        except OSError:  # it is dying: its death will be reported
+        except OSError:  # The child is exiting, which is reported separately.
             return
         if sent < len(frames):
             self._unsent += memoryview(frames)[sent:]
             self._loop.add_writer(self._inbox.fileno(), self._write)
 
     def kill(self) -> None:
-        """SIGKILL to it and to what its steps have started; `_died` follows."""
+        """Kill the child and the processes that its steps started. `_on_exit` is called later."""
         if not self.is_dead:
             with contextlib.suppress(ProcessLookupError):
-                if self._has_limit_supervisor:  # it kills them, and ends last
+                if self._has_limit_supervisor:  # The limit supervisor kills the others and exits last.
                     os.kill(self.pid, signal.SIGTERM)
                     os.kill(self.pid, signal.SIGCONT)
                 else:
@@ -137,7 +142,7 @@ class ChildProcess:
         self._read_once()
 
     def _read_once(self) -> bool:
-        """Deliver what one read gives; False when there was nothing."""
+        """Read from the socket once and deliver the data. Return False if there was none."""
         if not self._is_readable:
             return False
         try:
@@ -146,7 +151,7 @@ class ChildProcess:
             return False
         except OSError:
             received = b""
-        if not received:  # its death follows, or it has closed the socket by itself
+        if not received:  # The child is exiting, or has closed the socket.
             self._stop_reading()
             return False
         self._on_data(received)
@@ -181,7 +186,7 @@ class ChildProcess:
                 self._on_output_line(name, text)
 
     def output_budget_allows(self, size: int) -> bool:
-        """For a line that no attempt's own budget counts."""
+        """Return whether a line fits the output rate limit, for lines that no attempt's budget covers."""
         now = self._loop.time()
         if now - self._output_since > 1.0:
             self._output_since, self._output_bytes_left = now, OUTPUT_BYTES_PER_S_MAX
@@ -194,8 +199,11 @@ class ChildProcess:
         return True
 
     def _on_pidfd_ready(self) -> None:
-        """Behind a wall the process that has ended is bubblewrap. The runner may be a moment behind, and start one more
-        task in it: it is gone when its socket is closed."""
+        """Reap the process that has exited, or first wait for its sandboxed runner.
+
+        In a sandbox, the process that exited is bubblewrap. The runner can outlive it briefly and start one more task,
+        so it counts as gone only when its socket closes.
+        """
         self._loop.remove_reader(self._pidfd)
         if self._is_sandboxed and self._is_readable:
             self.kill()
@@ -204,14 +212,14 @@ class ChildProcess:
             self._reap()
 
     def _reap(self) -> None:
-        """Deliver its last words, release everything, report."""
+        """Deliver the child's remaining messages, release its resources, and report its exit."""
         self._reap_timer = None
         with contextlib.suppress(ProcessLookupError, PermissionError):
-            # What its steps have started dies with it; before `wait` makes its id free for others.
+            # Kill the processes that its steps started, before `wait` frees the ID for reuse.
             os.killpg(self.pid, signal.SIGKILL)
         status = self._process.wait()
         if self._is_sandboxed and 128 < status <= 128 + signal.SIGRTMAX:
-            status = 128 - status  # as bubblewrap tells of a signal
+            status = 128 - status  # bubblewrap reports signal N as 128 + N.
         while self._read_once():
             pass
         self.is_dead = True
@@ -228,7 +236,7 @@ class ChildProcess:
 
 
 def exit_text(status: int) -> str:
-    """How a process ended, for people."""
+    """Describe an exit status in human-readable form."""
     if status >= 0:
         return f"exit status {status}"
     try:

@@ -1,6 +1,6 @@
-"""One runner process as the node sees it: its messages, and the plans that it has. Decides nothing about tasks.
+"""The node's handle on one runner process, which exchanges messages and tracks the cached plans.
 
-Everything runs on the node's event loop; the owner (`pool.py`) gets calls of its `RunnerEvents`.
+It makes no decisions about tasks. It runs on the node's event loop, and notifies its owner through `RunnerEvents`.
 """
 
 from __future__ import annotations
@@ -27,18 +27,18 @@ _DIRECT_LAUNCH: Final = LaunchSpec()
 
 
 class RunnerEvents(Protocol):
-    """What a runner process tells its owner."""
+    """The callbacks through which a `RunnerProcess` notifies its owner."""
 
     def on_message(self, runner: RunnerProcess, message: FromRunner) -> None: ...
 
     def on_garbage(self, runner: RunnerProcess, reason: str) -> None:
-        """It sent what is no message; nothing more will be read from it."""
+        """Handle an invalid message. Nothing more is read from the runner."""
 
     def on_output(self, runner: RunnerProcess, stream: str, text: str) -> None:
-        """A line on its standard output or error that did not come through Python."""
+        """Handle a line of standard output or error that bypassed Python's streams."""
 
     def on_death(self, runner: RunnerProcess, status: int) -> None:
-        """It is gone, every message that it sent has been delivered. `status`: as in subprocess, -9 for SIGKILL."""
+        """Handle the runner's exit, after its last message. `status` is as in `subprocess`: -9 for SIGKILL."""
 
 
 class RunnerProcess(ChildProcess):
@@ -57,8 +57,8 @@ class RunnerProcess(ChildProcess):
         # hash -> bytes of JSON, least recently used first
         self.plans: OrderedDict[bytes, int] = OrderedDict()
         self.plan_bytes = 0
-        self.keys: dict[str, TenantKeys] = {}  # that it was given, by tenant
-        self.has_secrets = False  # or marked values; of a task, now or before
+        self.keys: dict[str, TenantKeys] = {}  # the keys sent to it, by tenant
+        self.has_secrets = False  # It has at some point received secrets or classified values.
         page_descriptor = create_page()
         try:
             self.page = SharedPage(page_descriptor)
@@ -78,7 +78,7 @@ class RunnerProcess(ChildProcess):
     def frames_for_plan(
         self, plan_hash: bytes, definition: bytes, packages: tuple[PackageDescription, ...] = ()
     ) -> bytearray:
-        """Frames that make the runner know the plan, none if it does."""
+        """Return the frames that load the plan into the runner. They are empty if it already has the plan."""
         if plan_hash in self.plans:
             self.plans.move_to_end(plan_hash)
             return bytearray()
@@ -87,10 +87,10 @@ class RunnerProcess(ChildProcess):
         return encode_frame(ToPlan(plan_hash, definition, packages))
 
     def frames_to_forget(self, *, plans_max: int, bytes_max: int) -> bytearray:
-        """Frames that make the runner forget the least used plans beyond the bounds.
+        """Return the frames that evict the runner's least recently used plans beyond the limits.
 
-        A runner resolves plans as it reads tasks: one may be forgotten while its tasks still run, but not before they
-        are sent.
+        A runner looks up a task's plan when it reads the task. A plan may therefore be evicted while its tasks run, but
+        not before they are sent.
         """
         frames = bytearray()
         while len(self.plans) > 1 and (len(self.plans) > plans_max or self.plan_bytes > bytes_max):
@@ -100,7 +100,7 @@ class RunnerProcess(ChildProcess):
         return frames
 
     def forget_plan(self, plan_hash: bytes) -> None:
-        """Next time the plan is sent again, and answered again."""
+        """Treat the plan as unknown to the runner, so that it is sent and compiled again next time."""
         self.plan_bytes -= self.plans.pop(plan_hash, 0)
 
     def _on_data(self, received: bytes) -> None:
@@ -120,6 +120,6 @@ class RunnerProcess(ChildProcess):
 
 
 def encode_settings_frame(settings: RunnerSettings | ToSandboxSetup) -> bytes:
-    """The first frames to a runner, which have no tags."""
+    """Encode one of the initial messages to a runner, which have no tags."""
     body = msgspec.msgpack.encode(settings)
     return len(body).to_bytes(4, "little") + body

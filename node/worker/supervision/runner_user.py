@@ -1,4 +1,7 @@
-"""Another user for runners, where the node was started as root: what steps can read and kill is then that user's."""
+"""Lets a node that was started as root run its runners as another user.
+
+Steps can then read only that user's files and signal only that user's processes.
+"""
 
 from __future__ import annotations
 
@@ -10,11 +13,11 @@ from msgspec import Struct
 
 
 class RunnerUserInvalid(Exception):
-    """Runners cannot be this user; the text says why."""
+    """Runners cannot run as the given user."""
 
 
 class RunnerUser(Struct, frozen=True):
-    """Whom runners become before they load a line of a user's code."""
+    """The operating system user that runners switch to before they load any user code."""
 
     name: str
     uid: int
@@ -23,12 +26,12 @@ class RunnerUser(Struct, frozen=True):
 
     @property
     def credentials(self) -> tuple[int, int, str]:
-        """For `confine`."""
+        """The (uid, gid, home) tuple that `confine` takes."""
         return self.uid, self.gid, self.home
 
 
 def find_runner_user(name: str) -> RunnerUser:
-    """By name. Raises RunnerUserInvalid."""
+    """Look up a user by name. Raises `RunnerUserInvalid`."""
     if os.geteuid() != 0:
         raise RunnerUserInvalid("only a node that was started as root can give its runners another user")
     try:
@@ -41,7 +44,7 @@ def find_runner_user(name: str) -> RunnerUser:
 
 
 def first_inaccessible_folder(user: RunnerUser, folder: Path) -> Path | None:
-    """The first folder on the way to this one that a runner of this user cannot enter, by its mode."""
+    """Return the first directory on the path that the user cannot enter, according to its mode bits."""
     for each in [*reversed(folder.parents), folder]:
         status = each.stat()
         bit = 0o100 if status.st_uid == user.uid else 0o010 if status.st_gid == user.gid else 0o001

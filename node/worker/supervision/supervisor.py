@@ -1,10 +1,10 @@
-"""Keeps the runner processes of a pool alive: starts them, and replaces at once those that die.
+"""Starts the runner processes of a pool, and immediately replaces those that die.
 
-A runner that dies while it starts is tried again after a delay that doubles; at the node's own start that is final,
-because a module that does not load will not load later either. Knows nothing of what tasks are.
+A runner that dies during startup is retried with exponential backoff. While the node itself is starting, such a failure
+is fatal, because a module that does not load now will not load later. The supervisor does not interpret tasks.
 
-There are `count` slots, the first ones of `runners`; `resize` changes that. A runner beyond them is *leaving*: it gets
-nothing more, and ends when it has nothing left.
+The first `count` entries of `runners` are the slots, and `resize` changes that number. A runner beyond them is
+*leaving*: it gets no new tasks, and exits when it has none left.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class WorkerStartFailed(ThaiyyalError):
 
 @dataclass(frozen=True, slots=True)
 class KillReason:
-    """Why a runner was killed. The guilty task, if there is one, gets `error` as its result."""
+    """The reason why a runner was killed. If a task (`ticket`) was at fault, it fails with `error`."""
 
     code: LostCode
     reason: str
@@ -49,38 +49,38 @@ class KillReason:
 
 @dataclass(frozen=True, slots=True)
 class LostRunner:
-    """What is known of a runner that is gone; `tasks` are those that were with it, by ticket."""
+    """The last known state of a runner that has exited. `tasks` are its assigned tasks, by ticket."""
 
     pid: int
     status: int
     kill_reason: KillReason | None
     tasks: dict[int, Dispatch]
-    running: int  # ticket of the task that it ran at that moment, 0: none, or waiting for I/O
+    running: int  # ticket of the running task; 0 if idle or waiting for I/O
     cpu_last_started: int
 
 
 @dataclass(slots=True, eq=False)
 class RunnerSlot:
-    """A slot: its present process, and what the pool has handed to it.
+    """A slot of the pool, with its current process and its assigned tasks.
 
-    Process, readiness and sentence belong to the supervisor; the rest to the pool.
+    The supervisor owns `process`, `is_ready` and `kill_reason`. The pool owns the rest.
     """
 
     slot: int
-    is_sandboxed: bool = False  # then it is no slot: it has one process, and its owner is walls/walled.py
+    is_sandboxed: bool = False  # A sandboxed runner is not restarted, and is owned by a `SandboxedRunner`.
     process: RunnerProcess | None = None
     is_ready: bool = False
     kill_reason: KillReason | None = None
     restart_delay_s: float = 0.0
-    start_timer: asyncio.TimerHandle | None = None  # the limit of a start, or the delay before the next one
-    is_leaving: bool = False  # there are fewer slots now
-    is_retired: bool = False  # its process was ended for that
+    start_timer: asyncio.TimerHandle | None = None  # the startup timeout, or the restart delay
+    is_leaving: bool = False  # The pool has shrunk, and this slot is surplus.
+    is_retired: bool = False  # Its process was stopped because it is no longer needed.
 
-    is_slow: bool = False  # its CPU task takes long: nothing is queued behind it
+    is_slow: bool = False  # Its CPU task is slow, so no more are queued on it.
     tasks: dict[int, Dispatch] = field(default_factory=dict)  # by ticket, ascending
-    cpu: int = 0  # of them
-    cpu_cost_us: float = 0.0  # what these are expected to take together
-    pending_plans: set[bytes] = field(default_factory=set)  # sent, not answered
+    cpu: int = 0  # number of CPU tasks in `tasks`
+    cpu_cost_us: float = 0.0  # their estimated total duration
+    pending_plans: set[bytes] = field(default_factory=set)  # plans that it has not responded to yet
     busy: BusyTime = field(default_factory=lambda: BusyTime(clocks.awake()))
 
     @property
@@ -98,14 +98,14 @@ class RunnerSlot:
         )
 
     def kill(self, kill_reason: KillReason) -> None:
-        """End the runner because of `sentence`; `on_lost` follows. Nothing if it is dying already."""
+        """Kill the runner, unless it is already being killed. `on_lost` is called later."""
         if self.process is None or self.kill_reason is not None:
             return
         self.kill_reason = kill_reason
         self.process.kill()
 
     def record_exit(self, status: int) -> LostRunner:
-        """Its process is gone: what is known of it. The slot is empty then."""
+        """Clear the slot after its process has exited, and return the runner's last known state."""
         assert self.process is not None
         words = self.process.page.words
         running = words[CPU_TICKET] or words[LOOP_TICKET]
@@ -120,7 +120,7 @@ class RunnerSlot:
 
 
 class SupervisorEvents(Protocol):
-    """What the owner of a supervisor is told."""
+    """The callbacks through which a supervisor notifies its owner."""
 
     def on_ready(self, runner: RunnerSlot) -> None: ...
 
@@ -131,11 +131,11 @@ class SupervisorEvents(Protocol):
     def on_output(self, runner: RunnerSlot, stream: str, text: str) -> None: ...
 
     def on_lost(self, lost: LostRunner) -> None:
-        """A runner that was ready is gone; its slot is being filled again, unless the supervisor is closing."""
+        """Handle the loss of a ready runner. Its slot is refilled unless the supervisor is closing."""
 
 
 class RunnerSupervisor:
-    """The slots of a pool. Everything runs on the event loop of `start`."""
+    """Keeps a runner process in each slot of a pool. Runs on the event loop that called `start`."""
 
     def __init__(self, slots: int, settings: WorkerSettings, events: SupervisorEvents) -> None:
         self.count = slots
@@ -179,8 +179,7 @@ class RunnerSupervisor:
             await self._all_dead.wait()
 
     def resize(self, count: int) -> None:
-        """From now on there are so many slots. New runners are used when they are ready; who is too many ends when it
-        is `let_go`."""
+        """Set the number of slots. New runners are used once ready, and surplus ones exit on `retire`."""
         self.count = count
         self.runners += [RunnerSlot(slot) for slot in range(len(self.runners), count)]
         for runner in self.runners:
@@ -193,7 +192,7 @@ class RunnerSupervisor:
         self._drop_surplus_slots()
 
     def retire(self, runner: RunnerSlot) -> None:
-        """A runner that is leaving has nothing any more: end it."""
+        """Stop a leaving runner that has no tasks left."""
         assert runner.is_leaving, "there are slots enough for the others"
         assert not runner.tasks, "nothing that runs is ended"
         if runner.process is not None and not runner.is_retired:
@@ -249,7 +248,7 @@ class RunnerSupervisor:
             self._start_failed(runner, status)
 
     def _refill_slot(self, runner: RunnerSlot) -> None:
-        """The process of a runner that was leaving is gone; there may be more slots again by now."""
+        """Drop the slot of a leaving runner that has exited, or refill it if the pool has grown again."""
         if runner.is_leaving:
             self._drop_surplus_slots()
         else:
@@ -258,7 +257,7 @@ class RunnerSupervisor:
     # ---- starting
 
     def _spawn(self, runner: RunnerSlot) -> None:
-        """Raises OSError when the system has no process for us."""
+        """Start a process for the slot. Raises `OSError` if the system cannot create one."""
         settings = self._settings
         runner.start_timer = None
         runner.process = RunnerProcess(runner_settings(settings, self._import_path), self._environment, self)
@@ -309,7 +308,7 @@ class RunnerSupervisor:
 
 
 def runner_settings(settings: WorkerSettings, import_path: Sequence[str]) -> RunnerSettings:
-    """What a runner is told first."""
+    """Build the settings that are sent as a runner's first message."""
     return RunnerSettings(
         parent_pid=os.getpid(),
         load=settings.load,
@@ -331,7 +330,7 @@ def runner_settings(settings: WorkerSettings, import_path: Sequence[str]) -> Run
 
 
 def log_loss(lost: LostRunner) -> None:
-    """Of a runner that was ready, and was not let go."""
+    """Log the unexpected exit of a runner that was ready."""
     log.warning(
         "runner lost",
         extra={

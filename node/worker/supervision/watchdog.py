@@ -1,6 +1,6 @@
-"""Which runners must be killed, and which hold tasks up: judged from their shared pages.
+"""Decides from a runner's shared page whether it is slow or must be killed.
 
-Nothing here acts or reads a clock.
+This module has no side effects and does not read a clock.
 """
 
 from __future__ import annotations
@@ -16,22 +16,22 @@ _NS: Final = 1_000_000_000
 
 
 class RunnerHealth(Enum):
-    """What a look at a runner can end with, beside a sentence."""
+    """The result of checking a runner that does not have to be killed."""
 
     FINE = "fine"
-    SLOW = "slow"  # its CPU task takes long: what waits behind it should go elsewhere
+    SLOW = "slow"  # Its CPU task is slow, so its queued tasks should move to other runners.
 
 
 def check_runner(
     runner: RunnerSlot, words: memoryview, now_ns: int, settings: WorkerSettings
 ) -> RunnerHealth | KillReason:
-    """Judge one runner that has tasks. `words` is its shared page, `now_ns` CLOCK_MONOTONIC."""
+    """Check a runner that has tasks. `words` is its shared page, and `now_ns` is CLOCK_MONOTONIC."""
     kill_reason = _check_event_loop(runner, words, now_ns, settings)
     return kill_reason if kill_reason is not None else _check_cpu_task(runner, words, now_ns, settings)
 
 
 def blocks_loop(ticket: int, words: memoryview, now_ns: int, grace_s: float) -> bool:
-    """Has this I/O step kept the runner's event loop to itself for longer than `grace_s`?"""
+    """Return whether this I/O task has blocked the runner's event loop for longer than `grace_s`."""
     since_ns = words[LOOP_TURN_NS]
     return words[LOOP_TICKET] == ticket and (now_ns - since_ns) / _NS > grace_s
 

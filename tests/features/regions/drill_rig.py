@@ -50,7 +50,7 @@ NOTICED_S = 1.5
 
 
 class Hush:
-    """`Silence` of one node."""
+    """`SimulatedPartition` of one node."""
 
     def __init__(self, world: World, id: str) -> None:
         self.world = world

@@ -147,9 +147,8 @@ async def test_a_user_whose_role_is_unknown_is_denied_only_by_name(tmp_path: Pat
             node,
             f'{EXCEPT} {{ principal in Group::"finance" }};forbid (principal == User::"olga", {PAYOUT});',
         )
-        node.level2.engine.authorizer.logins.record = lambda login: (
-            None
-        )  # A new leader has seen no login yet.
+        # A new leader has seen no login yet.
+        node.level2.engine.authorizer.logins.record = lambda login: None
         assert (await run(node, "fay operators finance"))[1] == "completed"
         assert (await run(node, "olga operators finance"))[1] == "forbidden"
         assert not PRINCIPALS.of(node.level2.engine.state)

@@ -185,9 +185,8 @@ async def test_a_reader_learns_when_too_few_voters_respond(tmp_path: Path) -> No
 async def test_a_backup_has_the_lines_that_the_leader_missed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(
-        "node.features.executions.step_logs.background.BATCH_BYTES_MAX", 1
-    )  # One line fills a page.
+    # One line fills a page.
+    monkeypatch.setattr("node.features.executions.step_logs.background.BATCH_BYTES_MAX", 1)
     async with running(tmp_path) as nodes:
         nodes.watch.set("v1", 1)
         for text, dead in (("one", set()), ("two", {"v3"}), ("three", set())):

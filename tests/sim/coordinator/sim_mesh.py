@@ -1,4 +1,4 @@
-"""Links as TCP gives them, in virtual time, under the faces of `node.links.mesh.Mesh`.
+"""Links as TCP gives them, in virtual time, under the faces of `node.peers.mesh.Mesh`.
 
 A link delivers in order and loses nothing until it breaks; what a cut holds up arrives when the cut is healed, if the
 link still stands then. Each end finds out for itself that a link is gone: at once when the other process died, after

@@ -68,9 +68,8 @@ WRITTEN = [
 @pytest.fixture(scope="module")
 def bundle():
     made = eventful()
-    return replace(
-        made, language=unpack_bundle(pack_bundle(made)).language
-    )  # a tuple of it is a list afterwards
+    # a tuple of it is a list afterwards
+    return replace(made, language=unpack_bundle(pack_bundle(made)).language)
 
 
 @pytest.mark.parametrize(("value", "written"), WRITTEN, ids=str)

@@ -281,7 +281,7 @@ async def test_facts_of_a_newer_version_are_understood() -> None:
 
 
 class Scripted:
-    """A `CallFace` whose answers are a list; each is given once."""
+    """A `UnaryRpc` whose answers are a list; each is given once."""
 
     def __init__(self, *answers: bytes | Exception) -> None:
         self.answers = list(answers)

@@ -175,7 +175,9 @@ def spawns(
 
 @contextmanager
 def says_before_it_changes(state: State) -> Iterator[None]:
-    """A flush that begins here gets every execution as it is: `State.changing` is called before anything changes."""
+    """A flush that begins here gets every execution as it is: `State.before_change` is called before
+    anything changes.
+    """
     if state.frozen or state.images:
         yield  # the test flushes by itself
         return

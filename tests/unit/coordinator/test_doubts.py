@@ -1,4 +1,6 @@
-"""Which idempotency key a write has that is tried again by an operator (run/doubts.py)."""
+"""Which idempotency key a write has that is tried again by an operator
+(node/coordinator/run/retries/in_doubt_writes.py).
+"""
 
 from __future__ import annotations
 

@@ -341,9 +341,8 @@ def test_the_newest_login_says_what_somebody_has_who_came_before(replica: Replic
     rights.logins.record(LoginClaims("jwt:ann", {"acme": "admin"}, ("older",), 5.0))
     assert rights.refresh_caller(before) == before
     rights.logins.record(LoginClaims("jwt:ann", {"*": "guest"}, ("sales",), 20.0))
-    rights.logins.record(
-        LoginClaims("jwt:ann", {"acme": "viewer"}, ("support",), 10.0)
-    )  # a token that is good still
+    # a token that is good still
+    rights.logins.record(LoginClaims("jwt:ann", {"acme": "viewer"}, ("support",), 10.0))
     assert rights.refresh_caller(before) == replace(
         ANN, role="guest", everywhere=True, groups=("sales",), issued_at=20.0
     )

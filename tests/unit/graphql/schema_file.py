@@ -1,5 +1,5 @@
 """The schema of the present code. `python -m tests.unit.graphql.schema_file` writes it to
-node/graphql/schema.graphql."""
+node/features/graphql/resolver/schema.graphql."""
 
 from __future__ import annotations
 

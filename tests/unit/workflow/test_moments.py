@@ -83,6 +83,5 @@ def test_the_date_of_a_mail_needs_a_zone_that_says_its_offset() -> None:
 
 
 def test_a_text_of_megabytes_is_read_in_one_pass() -> None:
-    assert (
-        parse_mail_date("31 Jan 2026 12:00:00 " + "1a(" * 1_000_000).tzinfo is None
-    )  # else it takes an hour
+    # else it takes an hour
+    assert parse_mail_date("31 Jan 2026 12:00:00 " + "1a(" * 1_000_000).tzinfo is None

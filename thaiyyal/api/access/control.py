@@ -1,4 +1,4 @@
-"""Who is let into the API, from Python: `client.access` of a `Client` or a `SyncClient`."""
+"""`client.access`: API tokens, quotas, policies, signing keys, temporary grants and workload identity."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _DOCUMENTS_PATH: Final = "/v1/access/documents"
 
 @dataclass(frozen=True, slots=True)
 class ApiToken:
-    """What lists show of a token; `text` only in the answer to its creation."""
+    """An API token. The secret `text` is set only in the response that creates the token."""
 
     id: str
     name: str
@@ -36,8 +36,10 @@ class ApiToken:
 
 @dataclass(frozen=True, slots=True)
 class TrustedDocument:
-    """A GraphQL document that the cluster keeps. `id`: `sha256:` and the hash of its text in UTF-8. `text` only from
-    `get_document`."""
+    """A trusted GraphQL document that is stored in the cluster.
+
+    `id` is `sha256:` followed by the hash of the UTF-8 text. Only `get_document` sets `text`.
+    """
 
     id: str
     name: str
@@ -48,13 +50,13 @@ class TrustedDocument:
 
 
 class AccessCalls:
-    """Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.access`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def whoami(self) -> Mapping[str, Any]:
-        """`{"subject", "method", "tenant", "everywhere", "role", "permissions"}`."""
+        """Return the caller's `subject`, `method`, `tenant`, `everywhere`, `role` and `permissions`."""
         return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/whoami"))
 
     async def create_token(
@@ -67,8 +69,11 @@ class AccessCalls:
         requests_per_s_max: float = 0.0,
         documents_only: bool = False,
     ) -> ApiToken:
-        """A new token; its `text` is never shown again. `tenant` `*`: all of them; without one that of the caller.
-        `documents_only`: it may run trusted GraphQL documents, and nothing else."""
+        """Create an API token. Its `text` cannot be retrieved again.
+
+        `tenant` defaults to the caller's tenant, and `*` means all tenants. A token with `documents_only` can only run
+        trusted GraphQL documents.
+        """
         body = {"name": name, "role": role, "ttl_s": ttl_s, "requests_per_s_max": requests_per_s_max}
         if tenant is not None:
             body["tenant"] = tenant
@@ -79,36 +84,41 @@ class AccessCalls:
         )
 
     async def recover(self) -> ApiToken:
-        """An admin's token that no rule binds for an hour: for the user that runs the node."""
+        """Create an admin token that is exempt from policies for an hour.
+
+        Only the user that runs the node may call this.
+        """
         return parse_dataclass(
             ApiToken, await self._connection.call("POST", "/v1/access/tokens:recover", repeatable=False)
         )
 
     async def tokens(self) -> tuple[ApiToken, ...]:
-        """Those of the caller's tenant, or all when its role holds everywhere."""
+        """List the tokens of the caller's tenant, or all tokens if the caller's role covers all tenants."""
         response = await self._connection.call("GET", "/v1/access/tokens")
         return tuple(parse_dataclass(ApiToken, item) for item in response["tokens"])
 
     async def revoke_token(self, token_id: str) -> None:
-        """Nobody is let in with it any more."""
+        """Revoke a token, so that it is no longer accepted."""
         await self._connection.call(
             "DELETE", f"/v1/access/tokens/{quote(token_id, safe='')}", repeatable=False
         )
 
     async def confirm_token(self, token_id: str) -> None:
-        """Make a token valid again that a restore or recovery suspended."""
+        """Reactivate a token that a restore or recovery suspended."""
         await self._connection.call("POST", f"/v1/access/tokens/{quote(token_id, safe='')}/confirm")
 
     async def put_document(self, text: str, *, name: str = "", dry_run: bool = False) -> TrustedDocument:
-        """Keep a GraphQL document under the hash of this very text; `dry_run`: only check it. One that is wrong is
-        `document_invalid`, with `problems`."""
+        """Store a trusted GraphQL document under the hash of its exact text.
+
+        With `dry_run`, only validate it. An invalid document fails with `document_invalid`, which lists the `problems`.
+        """
         body = {"text": text, "name": name, "dry_run": dry_run}
         return parse_dataclass(
             TrustedDocument, await self._connection.call("POST", _DOCUMENTS_PATH, body=body)
         )
 
     async def documents(self) -> tuple[TrustedDocument, ...]:
-        """All trusted documents of the caller's tenant, without their texts."""
+        """List the trusted documents of the caller's tenant, without their texts."""
         found: list[TrustedDocument] = []
         query = {"limit": "500"}
         while True:
@@ -119,17 +129,17 @@ class AccessCalls:
             query["cursor"] = response["cursor"]
 
     async def get_document(self, document_id: str) -> TrustedDocument:
-        """With its text. `not_found` without one."""
+        """Return a trusted document with its text, or fail with `not_found`."""
         return parse_dataclass(
             TrustedDocument, await self._connection.call("GET", _document_path(document_id))
         )
 
     async def delete_document(self, document_id: str) -> None:
-        """It is not run by its id any more, nor by tokens that are `documents_only`."""
+        """Delete a trusted document. It can no longer be run by id, or with a `documents_only` token."""
         await self._connection.call("DELETE", _document_path(document_id), repeatable=False)
 
     async def quotas(self) -> tuple[Mapping[str, Any], ...]:
-        """Tenants with limits of their own."""
+        """List the quotas of the tenants that have their own limits."""
         return tuple((await self._connection.call("GET", "/v1/access/quotas"))["quotas"])
 
     async def set_quota(
@@ -144,10 +154,10 @@ class AccessCalls:
         memory_bytes_max: int | EllipsisType | None = ...,
         share: float | EllipsisType | None = ...,
     ) -> Mapping[str, Any]:
-        """What a tenant may have at once; None: as every tenant.
+        """Set a tenant's quota. A limit of None means the default for all tenants.
 
-        Each of the last three stays as it is unless it is given. The first four are set together: what is not given of
-        them is None, unless the call gives only some of the last three.
+        `millicpu_max`, `memory_bytes_max` and `share` change only if you pass them. The first four limits are set
+        together, and an omitted one is reset to None. They stay unchanged if you pass only some of the last three.
         """
         limits = {
             "executions_live_max": executions_live_max,
@@ -163,7 +173,10 @@ class AccessCalls:
         return cast(Mapping[str, Any], await self._connection.call("PUT", path, body=body))
 
     async def rules(self, *, everywhere: bool = False, built_in: bool = False) -> Mapping[str, Any]:
-        """`{"text", "revision", "rules", …}` of the tenant, or of all tenants. `built_in`: what roles permit."""
+        """Return the tenant's access policy as `{"text", "revision", "rules", …}`.
+
+        `everywhere` selects the policy for all tenants. `built_in` selects the built-in permissions of the roles.
+        """
         query = {"built_in": "1"} if built_in else None
         path = _rules_path(everywhere and not built_in)
         return cast(Mapping[str, Any], await self._connection.call("GET", path, query=query))
@@ -171,7 +184,10 @@ class AccessCalls:
     async def put_rules(
         self, text: str, *, everywhere: bool = False, if_revision: int | None = None
     ) -> Mapping[str, Any]:
-        """Replace them; "" takes them away. With `if_revision` only those of this revision."""
+        """Replace the access policy. An empty `text` removes it.
+
+        With `if_revision`, the policy is replaced only if that is its current revision.
+        """
         body = {"text": text, "if_revision": if_revision}
         response = await self._connection.call(
             "PUT", _rules_path(everywhere), body=_without_none(body), repeatable=False
@@ -179,7 +195,10 @@ class AccessCalls:
         return cast(Mapping[str, Any], response)
 
     async def plan_rules(self, text: str, *, days: float = 30.0) -> Mapping[str, Any]:
-        """What these rules would have decided otherwise: `{"since", "calls", "changes", …}`."""
+        """Report the past calls that this policy would have decided differently.
+
+        The result is `{"since", "calls", "changes", …}`.
+        """
         body = {"text": text, "days": days}
         return cast(
             Mapping[str, Any], await self._connection.call("POST", "/v1/access/rules:plan", body=body)
@@ -193,14 +212,20 @@ class AccessCalls:
         by_step: bool = False,
         refused: bool = False,
     ) -> Mapping[str, Any]:
-        """What steps have used and were refused: `{"uses": […], "text", …}`; `text` has it as rules. `by_step`: those
-        about connections name steps, not workflows. `refused`: only that."""
+        """Return the egress log, which lists the resources that steps have used or were denied.
+
+        The result is `{"uses": […], "text", …}`, where `text` has the same entries as policy rules. With `by_step`, the
+        rules for connections name steps instead of workflows. With `refused`, only denials are returned.
+        """
         query = {"since_s": f"{since_s:.3f}", "by_step": f"{by_step:d}", "refused": f"{refused:d}"}
         query |= {} if workflow is None else {"workflow": workflow}
         return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/access/reach", query=query))
 
     async def plan_reach(self, text: str, *, days: float = 30.0) -> Mapping[str, Any]:
-        """What these rules would cut off of what steps have used: `{"changes", "behind_walls", …}`."""
+        """Report the recorded accesses of steps that this policy would block.
+
+        The result is `{"changes", "behind_walls", …}`.
+        """
         body = {"text": text, "days": days}
         return cast(
             Mapping[str, Any], await self._connection.call("POST", "/v1/access/reach:plan", body=body)
@@ -221,9 +246,11 @@ class AccessCalls:
         signers: Sequence[str] = (),
         intervention: bool = False,
     ) -> Mapping[str, Any]:
-        """May the caller, or `who`, do that: `{"answer": "yes", "no" or "held", "rules", "role", "grants", …}`.
+        """Explain whether the caller, or `who`, has a permission.
 
-        With `intervention`, the rules are evaluated for a manual intervention, such as a skip or an edited input.
+        The result is `{"answer", "rules", "role", "grants", …}`, where `response` is `yes`, `no` or `held` (needs
+        approval). With `intervention`, the rules are evaluated for a manual intervention, such as a skip or an edited
+        input.
         """
         query = {
             "permission": permission,
@@ -241,29 +268,34 @@ class AccessCalls:
         )
 
     async def why_step(self, step: str, action: str, thing: str) -> Mapping[str, Any]:
-        """May the step `WORKFLOW/STEP_ID` `connect` to `HOST:PORT`, read a `secret`, show its `identity` to an
-        audience, or `write` a folder: `{"answer": "yes" or "no", "rules", "notes", …}`."""
+        """Explain whether a step, given as `WORKFLOW/STEP_ID`, may perform `action` on `thing`.
+
+        The actions are `connect` (to `HOST:PORT`), `secret` (read a secret), `identity` (present it to an audience) and
+        `write` (to a folder). The result is `{"answer": "yes" or "no", "rules", "notes", …}`.
+        """
         query = {"permission": action, "step": step, "thing": thing}
         return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/access/why", query=query))
 
     async def add_key(self, name: str, key: str | bytes) -> SigningKey:
-        """Let what this key signs count as signed by `name`. `key`: what its `.pub` file has. Raises ValueError, and
-        sends nothing, for what is no public key."""
+        """Register a public key whose signatures count as those of the signer `name`.
+
+        `key` is the content of a `.pub` file. Anything else raises `ValueError` and is not sent.
+        """
         path, body = f"/v1/access/keys/{quote(name, safe='')}", {"key": public_key_text(key)}
         return parse_dataclass(SigningKey, await self._connection.call("POST", path, body=body))
 
     async def keys(self) -> tuple[SigningKey, ...]:
-        """Those that sign workflows in the caller's tenant."""
+        """List the workflow signing keys of the caller's tenant."""
         response = await self._connection.call("GET", "/v1/access/keys")
         return tuple(parse_dataclass(SigningKey, item) for item in response["keys"])
 
     async def remove_key(self, name: str, *, fingerprint: str | None = None) -> None:
-        """All keys of `name`, or one of them. Versions that they have signed stay."""
+        """Remove all keys of `name`, or the one with `fingerprint`. Versions that they signed remain."""
         path, query = f"/v1/access/keys/{quote(name, safe='')}", _without_none({"fingerprint": fingerprint})
         await self._connection.call("DELETE", path, query=query, repeatable=False)
 
     async def grants(self) -> tuple[Mapping[str, Any], ...]:
-        """Roles that somebody has for a time, in the caller's tenant."""
+        """List the temporary grants of the caller's tenant."""
         return tuple((await self._connection.call("GET", "/v1/access/grants"))["grants"])
 
     async def grant(
@@ -275,7 +307,10 @@ class AccessCalls:
         who: str | None = None,
         workflows: Sequence[str] = (),
     ) -> Mapping[str, Any]:
-        """Give a role for a time; without `who` to the caller. Who may not give it asks for it by this."""
+        """Grant a role temporarily to `who`, which defaults to the caller.
+
+        If the caller may not grant the role, this requests it instead.
+        """
         body = {"role": role, "reason": reason, "for_s": for_s, "who": who, "workflows": list(workflows)}
         response = await self._connection.call(
             "POST", "/v1/access/grants", body=_without_none(body), repeatable=False
@@ -283,19 +318,22 @@ class AccessCalls:
         return cast(Mapping[str, Any], response)
 
     async def revoke_grant(self, grant_id: str) -> None:
-        """End it before its time."""
+        """Revoke a temporary grant before it expires."""
         path = f"/v1/access/grants/{quote(grant_id, safe='')}"
         await self._connection.call("DELETE", path, repeatable=False)
 
     async def confirm_grant(self, grant_id: str) -> None:
-        """Make a temporary grant valid again that a restore or recovery suspended."""
+        """Reactivate a temporary grant that a restore or recovery suspended."""
         await self._connection.call("POST", f"/v1/access/grants/{quote(grant_id, safe='')}/confirm")
 
     async def identity(
         self, *, workflow: str | None = None, step: str | None = None, documents: bool = False
     ) -> Mapping[str, Any]:
-        """Of the names of steps: `{"issuer", "trust_domain", "keys", …}`. With `step` also its `name`; with
-        `documents` also these, by their paths below the issuer."""
+        """Return the workload identity configuration as `{"issuer", "trust_domain", "keys", …}`.
+
+        With `step`, the result includes that step's identity as `name`. With `documents`, it includes the published
+        documents, keyed by their paths below the issuer URL.
+        """
         query = {"workflow": workflow, "step": step, "documents": "1" if documents else None}
         return cast(
             Mapping[str, Any],
@@ -303,7 +341,10 @@ class AccessCalls:
         )
 
     async def rotate_identity(self, *, at_once: bool = False) -> Mapping[str, Any]:
-        """Publish a new key for the names of steps. `at_once`: it signs now, and all others are withdrawn."""
+        """Publish a new signing key for workload identity.
+
+        With `at_once`, the new key signs immediately and all other keys are withdrawn.
+        """
         path, body = "/v1/access/identity:rotate", {"at_once": at_once}
         return cast(Mapping[str, Any], await self._connection.call("POST", path, body=body, repeatable=False))
 
@@ -321,120 +362,120 @@ def _without_none(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class SyncAccess:
-    """`SyncClient.access`: the methods of `AccessCalls`, blocking."""
+    """The blocking version of `AccessCalls`, available as `SyncClient.access`."""
 
     def __init__(self, calls: AccessCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def whoami(self) -> Mapping[str, Any]:
-        """See AccessCalls.whoami."""
+        """See `AccessCalls.whoami`."""
         return cast(Mapping[str, Any], self._wait(self._calls.whoami()))
 
     def create_token(self, name: str, **options: Any) -> ApiToken:
-        """See AccessCalls.create_token."""
+        """See `AccessCalls.create_token`."""
         return cast(ApiToken, self._wait(self._calls.create_token(name, **options)))
 
     def recover(self) -> ApiToken:
-        """See AccessCalls.recover."""
+        """See `AccessCalls.recover`."""
         return cast(ApiToken, self._wait(self._calls.recover()))
 
     def tokens(self) -> tuple[ApiToken, ...]:
-        """See AccessCalls.tokens."""
+        """See `AccessCalls.tokens`."""
         return cast(tuple[ApiToken, ...], self._wait(self._calls.tokens()))
 
     def revoke_token(self, token_id: str) -> None:
-        """See AccessCalls.revoke_token."""
+        """See `AccessCalls.revoke_token`."""
         self._wait(self._calls.revoke_token(token_id))
 
     def confirm_token(self, token_id: str) -> None:
-        """See AccessCalls.confirm_token."""
+        """See `AccessCalls.confirm_token`."""
         self._wait(self._calls.confirm_token(token_id))
 
     def put_document(self, text: str, *, name: str = "", dry_run: bool = False) -> TrustedDocument:
-        """See AccessCalls.put_document."""
+        """See `AccessCalls.put_document`."""
         return cast(TrustedDocument, self._wait(self._calls.put_document(text, name=name, dry_run=dry_run)))
 
     def documents(self) -> tuple[TrustedDocument, ...]:
-        """See AccessCalls.documents."""
+        """See `AccessCalls.documents`."""
         return cast(tuple[TrustedDocument, ...], self._wait(self._calls.documents()))
 
     def get_document(self, document_id: str) -> TrustedDocument:
-        """See AccessCalls.get_document."""
+        """See `AccessCalls.get_document`."""
         return cast(TrustedDocument, self._wait(self._calls.get_document(document_id)))
 
     def delete_document(self, document_id: str) -> None:
-        """See AccessCalls.delete_document."""
+        """See `AccessCalls.delete_document`."""
         self._wait(self._calls.delete_document(document_id))
 
     def quotas(self) -> tuple[Mapping[str, Any], ...]:
-        """See AccessCalls.quotas."""
+        """See `AccessCalls.quotas`."""
         return cast(tuple[Mapping[str, Any], ...], self._wait(self._calls.quotas()))
 
     def set_quota(self, tenant: str, **limits: Any) -> Mapping[str, Any]:
-        """See AccessCalls.set_quota."""
+        """See `AccessCalls.set_quota`."""
         return cast(Mapping[str, Any], self._wait(self._calls.set_quota(tenant, **limits)))
 
     def rules(self, **options: bool) -> Mapping[str, Any]:
-        """See AccessCalls.rules."""
+        """See `AccessCalls.rules`."""
         return cast(Mapping[str, Any], self._wait(self._calls.rules(**options)))
 
     def put_rules(self, text: str, **options: Any) -> Mapping[str, Any]:
-        """See AccessCalls.put_rules."""
+        """See `AccessCalls.put_rules`."""
         return cast(Mapping[str, Any], self._wait(self._calls.put_rules(text, **options)))
 
     def plan_rules(self, text: str, **options: float) -> Mapping[str, Any]:
-        """See AccessCalls.plan_rules."""
+        """See `AccessCalls.plan_rules`."""
         return cast(Mapping[str, Any], self._wait(self._calls.plan_rules(text, **options)))
 
     def reach(self, workflow: str | None = None, **options: Any) -> Mapping[str, Any]:
-        """See AccessCalls.reach."""
+        """See `AccessCalls.reach`."""
         return cast(Mapping[str, Any], self._wait(self._calls.reach(workflow, **options)))
 
     def plan_reach(self, text: str, **options: float) -> Mapping[str, Any]:
-        """See AccessCalls.plan_reach."""
+        """See `AccessCalls.plan_reach`."""
         return cast(Mapping[str, Any], self._wait(self._calls.plan_reach(text, **options)))
 
     def why(self, permission: str, **options: Any) -> Mapping[str, Any]:
-        """See AccessCalls.why."""
+        """See `AccessCalls.why`."""
         return cast(Mapping[str, Any], self._wait(self._calls.why(permission, **options)))
 
     def why_step(self, step: str, action: str, thing: str) -> Mapping[str, Any]:
-        """See AccessCalls.why_step."""
+        """See `AccessCalls.why_step`."""
         return cast(Mapping[str, Any], self._wait(self._calls.why_step(step, action, thing)))
 
     def add_key(self, name: str, key: str | bytes) -> SigningKey:
-        """See AccessCalls.add_key."""
+        """See `AccessCalls.add_key`."""
         return cast(SigningKey, self._wait(self._calls.add_key(name, key)))
 
     def keys(self) -> tuple[SigningKey, ...]:
-        """See AccessCalls.keys."""
+        """See `AccessCalls.keys`."""
         return cast(tuple[SigningKey, ...], self._wait(self._calls.keys()))
 
     def remove_key(self, name: str, *, fingerprint: str | None = None) -> None:
-        """See AccessCalls.remove_key."""
+        """See `AccessCalls.remove_key`."""
         self._wait(self._calls.remove_key(name, fingerprint=fingerprint))
 
     def grants(self) -> tuple[Mapping[str, Any], ...]:
-        """See AccessCalls.grants."""
+        """See `AccessCalls.grants`."""
         return cast(tuple[Mapping[str, Any], ...], self._wait(self._calls.grants()))
 
     def grant(self, role: Role, **options: Any) -> Mapping[str, Any]:
-        """See AccessCalls.grant."""
+        """See `AccessCalls.grant`."""
         return cast(Mapping[str, Any], self._wait(self._calls.grant(role, **options)))
 
     def revoke_grant(self, grant_id: str) -> None:
-        """See AccessCalls.revoke_grant."""
+        """See `AccessCalls.revoke_grant`."""
         self._wait(self._calls.revoke_grant(grant_id))
 
     def confirm_grant(self, grant_id: str) -> None:
-        """See AccessCalls.confirm_grant."""
+        """See `AccessCalls.confirm_grant`."""
         self._wait(self._calls.confirm_grant(grant_id))
 
     def identity(self, **options: Any) -> Mapping[str, Any]:
-        """See AccessCalls.identity."""
+        """See `AccessCalls.identity`."""
         return cast(Mapping[str, Any], self._wait(self._calls.identity(**options)))
 
     def rotate_identity(self, **options: bool) -> Mapping[str, Any]:
-        """See AccessCalls.rotate_identity."""
+        """See `AccessCalls.rotate_identity`."""
         return cast(Mapping[str, Any], self._wait(self._calls.rotate_identity(**options)))

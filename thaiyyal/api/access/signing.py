@@ -1,4 +1,4 @@
-"""Public keys and signatures of SSH on their way to a node. What is neither stays here: it may be a private key."""
+"""Checks SSH public keys and signatures before they are sent, so that a private key is never uploaded."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _UTF16_BOMS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 @dataclass(frozen=True, slots=True)
 class SigningKey:
-    """A key whose signatures count as those of `name`."""
+    """A public key whose signatures count as those of the signer `name`."""
 
     name: str
     fingerprint: str
@@ -28,7 +28,7 @@ class SigningKey:
 
 
 def public_key_text(key: str | bytes) -> str:
-    """What a `.pub` file has. Raises ValueError, which quotes nothing of it."""
+    """Return the content of a `.pub` file as text, or raise a `ValueError` that does not quote the input."""
     text = _decode(key)
     if _PRIVATE.search(text):
         raise ValueError(
@@ -41,7 +41,7 @@ def public_key_text(key: str | bytes) -> str:
 
 
 def signature_text(signature: str | bytes) -> str:
-    """What a `.sig` file has. Raises ValueError, which quotes nothing of it."""
+    """Return the content of a `.sig` file as text, or raise a `ValueError` that does not quote the input."""
     text = _decode(signature)
     advice = "give the .sig file that `ssh-keygen -Y sign -n thaiyyal-workflow -f KEY FILE` writes"
     if _PRIVATE.search(text):
@@ -52,7 +52,7 @@ def signature_text(signature: str | bytes) -> str:
 
 
 def reject_private_key(file: bytes) -> None:
-    """Raises ValueError for a private key in the place of the signed file."""
+    """Raise `ValueError` if a private key was passed instead of the signed file."""
     if _BEGINS_PRIVATE.match(_decode(file[:1000])):
         raise ValueError("this is a private key, and was not sent: give the workflow that it has signed")
 
@@ -60,8 +60,8 @@ def reject_private_key(file: bytes) -> None:
 def signed_fields(
     file: Mapping[str, Any] | str | bytes, signatures: Sequence[str | bytes] | str | bytes
 ) -> dict[str, Any]:
-    """Of the body that registers a signed file. Raises TypeError, ValueError."""
-    if not isinstance(file, bytes):  # a text has lost its line ends and its byte-order mark when it was read
+    """Return the request fields that register a signed file. Raises `TypeError` or `ValueError`."""
+    if not isinstance(file, bytes):  # reading as text loses the line endings and the BOM
         raise TypeError("a signature is of the very bytes of a file: give Path(…).read_bytes()")
     reject_private_key(file)
     several = [signatures] if isinstance(signatures, str | bytes) else signatures
@@ -69,7 +69,7 @@ def signed_fields(
 
 
 def _decode(content: str | bytes) -> str:
-    """PowerShell writes what is redirected as UTF-16."""
+    """Decode UTF-8, or the UTF-16 that PowerShell writes for redirected output."""
     if isinstance(content, bytes):
         content = content.decode("utf-16" if content.startswith(_UTF16_BOMS) else "utf-8-sig", "replace")
     return content.replace("\0", "")

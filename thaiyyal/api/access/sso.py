@@ -1,4 +1,4 @@
-"""People log in at their company's issuer, from Python: `client.logins` of a `Client` or a `SyncClient`."""
+"""`client.logins`: SSO login and logout with the OIDC device flow."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _SLOW_DOWN_S: Final = 5.0  # RFC 8628, 3.5
 
 @dataclass(frozen=True, slots=True)
 class LoginCode:
-    """What somebody enters in a browser, at `address`; at `address_with_code` it is filled in."""
+    """The code that the user enters in a browser at `address`. `address_with_code` has it filled in."""
 
     user_code: str
     address: str
@@ -37,21 +37,22 @@ class LoginCode:
 
 
 class LoginCalls:
-    """Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.logins`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def log_in(self, show: Callable[[LoginCode], None], *, fresh: bool = False) -> str:
-        """Wait until somebody has entered the code that `show` gets; who it was.
+        """Pass a login code to `show`, wait until the user has entered it, and return the user's subject.
 
-        The login is kept for this user, for all addresses of the client: every client and command that has no token
-        finds it there. Raises OSError where it cannot be.
+        The login is saved for this OS user and all addresses of the client. Every client and command without a token
+        then uses it. Raises `OSError` if it cannot be saved.
 
-        `fresh`: they prove who they are even if the issuer knows them still, as `login_too_old` asks for.
+        `fresh` makes the user authenticate again even if the issuer has a session. Use it after a `login_too_old`
+        error.
         """
         async with lock_login_store():
-            pass  # nobody enters a code for nothing
+            pass  # fail before showing a code if the login could not be saved
         call = self._connection.call
         query = {"fresh": "1"} if fresh else None
         code = parse_dataclass(
@@ -80,7 +81,7 @@ class LoginCalls:
         raise ApiError(410, {"code": "login_expired", "detail": "nobody has entered the code in time"})
 
     async def log_out(self) -> bool | None:
-        """Forget the login for these addresses, and have the issuer take it back.
+        """Delete the saved login for the client's addresses, and ask the issuer to revoke it.
 
         The cluster also revokes the login's JWT, if a node responds. Return None if there was no login, and False if
         the issuer did not revoke it.
@@ -105,17 +106,17 @@ class LoginCalls:
 
 
 class SyncLogins:
-    """`SyncClient.logins`: the methods of `LoginCalls`, blocking."""
+    """The blocking version of `LoginCalls`, available as `SyncClient.logins`."""
 
     def __init__(self, calls: LoginCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def log_in(self, show: Callable[[LoginCode], None], *, fresh: bool = False) -> str:
-        """See LoginCalls.log_in."""
+        """See `LoginCalls.log_in`."""
         return str(self._wait(self._calls.log_in(show, fresh=fresh)))
 
     def log_out(self) -> bool | None:
-        """See LoginCalls.log_out."""
+        """See `LoginCalls.log_out`."""
         found: bool | None = self._wait(self._calls.log_out())
         return found

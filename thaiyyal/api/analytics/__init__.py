@@ -1,0 +1,1 @@
+"""The calls of `client.analytics`. Start with `queries.py`. Export and import are in `files.py`."""

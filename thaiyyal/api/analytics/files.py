@@ -1,8 +1,10 @@
-"""Rows of analytics that leave and come as files; these calls are those of `client.analytics` too.
+"""The export and import methods of `client.analytics`.
 
-with open("order.xes", "wb") as file:
-    await client.analytics.export(file.write, "order", format="xes", last="30d")
-await client.analytics.import_log("loans", Path("loans.xes.gz").read_bytes())
+For example:
+
+    with open("order.xes", "wb") as file:
+        await client.analytics.export(file.write, "order", format="xes", last="30d")
+    await client.analytics.import_log("loans", Path("loans.xes.gz").read_bytes())
 """
 
 from __future__ import annotations
@@ -21,14 +23,17 @@ T = TypeVar("T")
 ChunkWriter = Callable[[bytes], object]
 
 EXPORT_HEADER: Final = "X-Thaiyyal-Export"
-"""JSON with the fields of Exported."""
-_IMPORT_TIMEOUT_S: Final = 1500.0  # to send a log, read it, and copy it to the voters
+"""The response header that holds the fields of `ExportSummary` as JSON."""
+_IMPORT_TIMEOUT_S: Final = 1500.0  # covers uploading a log, parsing it, and copying it to the voters
 _DELETE_TIMEOUT_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
 class ExportSummary:
-    """What an export has, and how fresh it is. `counts`: `rows`; or `cases` and `events`; or `objects` and `events`."""
+    """The size and freshness of an export.
+
+    Depending on the format, `counts` has `rows`, or `cases` and `events`, or `objects` and `events`.
+    """
 
     counts: Mapping[str, int]
     bytes: int
@@ -40,7 +45,11 @@ class ExportSummary:
 
 @dataclass(frozen=True, slots=True)
 class ImportedLog:
-    """`workflow`: what the tables call it. `notes`: what was not as XES wants it, each with `what`, `count`, `text`."""
+    """An imported XES event log.
+
+    `workflow` is its name in the tables. `notes` lists its deviations from the XES standard, each with `what`, `count`
+    and `text`.
+    """
 
     name: str
     workflow: str
@@ -56,7 +65,7 @@ class ImportedLog:
 
 @dataclass(frozen=True, slots=True)
 class TableFile:
-    """A Parquet file of one voter. It never changes."""
+    """An immutable Parquet file on one voter."""
 
     name: str
     table: str
@@ -69,7 +78,7 @@ class TableFile:
 
 @dataclass(frozen=True, slots=True)
 class TableFiles:
-    """The files that are valid on the voter `node` at one moment. `tenant`: None for those of all."""
+    """A snapshot of the valid table files on the voter `node`. `tenant` is None if it covers all tenants."""
 
     cluster_id: str
     tenant: str | None
@@ -80,7 +89,7 @@ class TableFiles:
 
 
 class AnalyticsFiles:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The file methods of `client.analytics`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -98,18 +107,25 @@ class AnalyticsFiles:
         tags: Sequence[str] = (),
         starts: bool = False,
     ) -> ExportSummary:
-        """Gives `write` a file, piece by piece: `parquet` or `csv` of a `table`; `xes`, with `starts` two events for an
-        attempt; `ocel`, with `tags` as objects.
+        """Export analytics data, and pass the file to `write` in chunks.
 
-        The node makes all of it before the first piece, in up to five minutes: for more than one, the client needs a
-        longer `RetrySettings.answer_timeout_s`."""
+        - `parquet` and `csv` export one `table`.
+        - `xes` exports an event log. With `starts`, each attempt has two events.
+        - `ocel` exports an object-centric log, in which `tags` become objects.
+
+        The node builds the whole file before it sends the first chunk, which can take five minutes. For an export that
+        takes more than a minute, increase `RetrySettings.answer_timeout_s`.
+        """
         given = {"workflow": workflow, "table": table, "last": last, "since": since, "until": until}
         given |= {"format": format, "tags": ",".join(tags) or None, "starts": "1" if starts else None}
         headers = await self._download("/v1/analytics/export", given, write)
         return _parse_dataclass(ExportSummary, {"withheld": (), **json.loads(headers[EXPORT_HEADER])})
 
     async def import_log(self, name: str, content: bytes, *, replace: bool = False) -> ImportedLog:
-        """XES, packed by gzip or not, becomes the workflow `log/NAME`. `conflict` where another log has the name."""
+        """Import an XES log, which may be gzipped, as the workflow `log/NAME`.
+
+        Without `replace`, this fails with `conflict` if another log has that name.
+        """
         response = await self._connection.call(
             "PUT",
             _log_path(name),
@@ -120,16 +136,16 @@ class AnalyticsFiles:
         return _parse_dataclass(ImportedLog, response)
 
     async def logs(self) -> tuple[ImportedLog, ...]:
-        """The imported logs, by name."""
+        """List the imported logs, sorted by name."""
         response = await self._connection.call("GET", "/v1/analytics/logs")
         return tuple(_parse_dataclass(ImportedLog, each) for each in response["logs"])
 
     async def delete_log(self, name: str) -> None:
-        """With its rows. `not_found` without one."""
+        """Delete an imported log and its rows, or fail with `not_found`."""
         await self._connection.call("DELETE", _log_path(name), answer_s=_DELETE_TIMEOUT_S)
 
     async def files(self, *, node: str | None = None, all_tenants: bool = False) -> TableFiles:
-        """The files of the tables. Each voter has files of its own: `node` stays with one."""
+        """List the Parquet files of the tables. Each voter has its own files, and `node` selects the voter."""
         query = _without_none({"node": node, "all_tenants": "1" if all_tenants else None})
         response = await self._connection.call("GET", "/v1/analytics/files", query=query, answer_s=30.0)
         return _parse_dataclass(
@@ -138,7 +154,7 @@ class AnalyticsFiles:
         )
 
     async def read_file(self, write: ChunkWriter, files: TableFiles, file: TableFile) -> None:
-        """Gives `write` one of them, piece by piece. `not_found` once it was merged with others."""
+        """Pass a table file to `write` in chunks. This fails with `not_found` once the file has been merged."""
         given = {"node": files.node, "day": file.day, "all_tenants": "1" if files.tenant is None else None}
         await self._download(f"/v1/analytics/files/{quote(file.name, safe='')}", given, write)
 
@@ -154,34 +170,34 @@ class AnalyticsFiles:
 
 
 class SyncAnalyticsFiles:
-    """The methods of `AnalyticsFiles`, blocking. `write` is called in the client's thread."""
+    """The blocking version of `AnalyticsFiles`. `write` is called in the client's thread."""
 
     def __init__(self, calls: AnalyticsFiles, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._files = calls
         self._wait = wait
 
     def export(self, write: ChunkWriter, workflow: str | None = None, **options: Any) -> ExportSummary:
-        """See AnalyticsFiles.export."""
+        """See `AnalyticsFiles.export`."""
         return cast(ExportSummary, self._wait(self._files.export(write, workflow, **options)))
 
     def import_log(self, name: str, content: bytes, *, replace: bool = False) -> ImportedLog:
-        """See AnalyticsFiles.import_log."""
+        """See `AnalyticsFiles.import_log`."""
         return cast(ImportedLog, self._wait(self._files.import_log(name, content, replace=replace)))
 
     def logs(self) -> tuple[ImportedLog, ...]:
-        """See AnalyticsFiles.logs."""
+        """See `AnalyticsFiles.logs`."""
         return cast(tuple[ImportedLog, ...], self._wait(self._files.logs()))
 
     def delete_log(self, name: str) -> None:
-        """See AnalyticsFiles.delete_log."""
+        """See `AnalyticsFiles.delete_log`."""
         self._wait(self._files.delete_log(name))
 
     def files(self, *, node: str | None = None, all_tenants: bool = False) -> TableFiles:
-        """See AnalyticsFiles.files."""
+        """See `AnalyticsFiles.files`."""
         return cast(TableFiles, self._wait(self._files.files(node=node, all_tenants=all_tenants)))
 
     def read_file(self, write: ChunkWriter, files: TableFiles, file: TableFile) -> None:
-        """See AnalyticsFiles.read_file."""
+        """See `AnalyticsFiles.read_file`."""
         self._wait(self._files.read_file(write, files, file))
 
 
@@ -194,5 +210,5 @@ def _without_none(given: Mapping[str, str | None]) -> dict[str, str]:
 
 
 def _parse_dataclass(kind: type[T], response: Mapping[str, Any]) -> T:
-    """Fields that a later version adds are left out."""
+    """Build a dataclass from a JSON object, ignoring fields that a newer server adds."""
     return kind(**{field.name: response[field.name] for field in fields(kind)})  # type: ignore[arg-type]

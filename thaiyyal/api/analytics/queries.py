@@ -1,10 +1,13 @@
-"""Executions that have ended, as tables: `client.analytics`. Export and import are in analytics_files.py.
+"""`client.analytics`: SQL queries and reports over finished executions.
 
     found = await client.analytics.sql("select count(*) from steps where workflow = $w", {"w": "order"})
     slower = await client.analytics.compare("order", versions=(3, 4))
 
-Answers are the objects of the HTTP API, but for `Rows`. What is made of the tables has `complete_until` and `gaps`.
-A period is `last` (`90m`, `7d`), or `since` and `until` (`2026-11-01`, `2026-11-01T08:00+01:00`); without one 7 days.
+Except for `Rows`, results are the JSON objects of the HTTP API. Results that are computed from the tables include
+`complete_until` and `gaps`.
+
+Select a period with `last` (`90m`, `7d`), or with `since` and `until` (`2026-11-01`, `2026-11-01T08:00+01:00`). The
+default is the last 7 days. Export and import are in `files.py`.
 """
 
 from __future__ import annotations
@@ -20,16 +23,19 @@ from thaiyyal.api.analytics.files import AnalyticsFiles, SyncAnalyticsFiles
 
 JsonObject = Mapping[str, Any]
 
-_RESPONSE_TIMEOUT_S: Final = 60.0  # a query waits for its turn and for a process, and then has 30 s
+_RESPONSE_TIMEOUT_S: Final = 60.0  # a query waits for its turn and for a process, and may then run for 30 s
 _RETRY_WINDOW_S: Final = 10.0
-"""An answer that is lost later may have been too long in coming, for us or for a proxy, and would be so again."""
+"""A query is retried only if its response is lost within this time.
+
+A later loss may be a timeout in the client or a proxy, which a retry would hit again.
+"""
 _PROCESS_LOST: Final = "query_process"
-"""The `limit` of a 503 for a query that has ended its process: another would end the same way."""
+"""The `limit` field of a 503 response for a query that crashed its process. A retry would crash too."""
 _PAGE_SIZE: Final = "100"
 
 
 class Period(TypedDict, total=False):
-    """In which executions have ended. `version`: only those of this one."""
+    """Selects executions by the time they ended, and optionally by workflow `version`."""
 
     last: str | None
     since: str | None
@@ -39,7 +45,7 @@ class Period(TypedDict, total=False):
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """`type` as DuckDB calls it."""
+    """A column of a query result. `type` is the DuckDB type name."""
 
     name: str
     type: str
@@ -47,7 +53,10 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """The answer to a query. Cells are JSON: a time is RFC 3339 text, an interval seconds, NaN is None."""
+    """The result of a SQL query.
+
+    Cells are JSON values. Timestamps are RFC 3339 strings, intervals are seconds, and NaN is None.
+    """
 
     columns: tuple[Column, ...]
     rows: Sequence[Sequence[Any]]
@@ -57,22 +66,24 @@ class Rows:
     withheld: Sequence[Mapping[str, Any]] = ()  # facts that are NULL in some rows because of encrypted data
 
     def dicts(self) -> list[dict[str, Any]]:
-        """Each row by the names of the columns; of two with one name the last counts."""
+        """Return each row as a dict keyed by column name. If names repeat, the last column wins."""
         names = [column.name for column in self.columns]
         return [dict(zip(names, row, strict=True)) for row in self.rows]
 
 
 class Analytics(AnalyticsFiles):
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client.
+    """The methods of `client.analytics`. Each can raise `ApiError` or `Unreachable`.
 
-    A query is not sent again when it has met one of its limits, has ended its process, or has lost its answer
-    after a long time.
+    A query is not retried if it hit a limit, crashed its process, or lost its response after a long wait.
     """
 
     async def sql(
         self, sql: str, params: Mapping[str, Any] | None = None, *, all_tenants: bool = False
     ) -> Rows:
-        """One SELECT in the dialect of DuckDB; `params` has what `$name` stands for. `query_invalid`, `too_large`."""
+        """Run one SELECT statement in the DuckDB dialect.
+
+        `params` holds the values of the `$name` placeholders. The call can fail with `query_invalid` or `too_large`.
+        """
         body = {"sql": sql, "params": dict(params or {}), "all_tenants": all_tenants}
         response = await self._query_tables("POST", "sql", body=body)
         columns = tuple(Column(each["name"], each["type"]) for each in response["columns"])
@@ -80,23 +91,23 @@ class Analytics(AnalyticsFiles):
         return Rows(columns, response["rows"], *about)
 
     async def tables(self) -> tuple[JsonObject, ...]:
-        """Each with `name`, `about` and `columns`."""
+        """List the analytics tables, each with `name`, `about` and `columns`."""
         return tuple((await self._connection.call("GET", "/v1/analytics/tables"))["tables"])
 
     async def workflows(self) -> JsonObject:
-        """`workflows`: those that the tables have executions of, imported logs too."""
+        """Return the `workflows` that have executions in the tables, including imported logs."""
         return await self._query_tables("GET", "workflows")
 
     async def status(self) -> tuple[JsonObject, ...]:
-        """How the tables are on each voter."""
+        """Return the status of the analytics tables on each voter."""
         return tuple((await self._connection.call("GET", "/v1/analytics/status"))["voters"])
 
     async def time(self, workflow: str, **period: Unpack[Period]) -> JsonObject:
-        """Where the time goes along the critical path: `kinds`, `steps`, `series`, `slowest`."""
+        """Break down the time spent on the critical path into `kinds`, `steps`, `series` and `slowest`."""
         return await self._query_tables("GET", "time", workflow=workflow, **period)
 
     async def paths(self, workflow: str, *, limit: int | None = None, **period: Unpack[Period]) -> JsonObject:
-        """Which ways executions took: the `limit` most frequent `variants`, and the `rare` ones together."""
+        """Return the paths that executions took: the `limit` most frequent `variants`, and the rest as `rare`."""
         return await self._query_tables("GET", "paths", workflow=workflow, limit=limit, **period)
 
     async def compare(
@@ -107,21 +118,25 @@ class Analytics(AnalyticsFiles):
         periods: tuple[str, str] | None = None,
         **period: Unpack[Period],
     ) -> JsonObject:
-        """Two `versions`, or two `periods` (`2026-11`, `2026-W48`, `2026-11-01..2026-11-07`); else the period against
-        one as long before it. Each difference is `b` less `a`, with an interval and a `verdict`."""
+        """Compare two `versions` or two `periods` of a workflow.
+
+        A period is written as `2026-11`, `2026-W48` or `2026-11-01..2026-11-07`. By default, the selected period is
+        compared with the preceding one of the same length. Each difference is `b` minus `a`, and has an interval and a
+        `verdict`.
+        """
         sides = {"versions": _join_pair(versions), "periods": _join_pair(periods)}
         return await self._query_tables("GET", "comparison", None, workflow=workflow, **sides, **period)
 
     async def anomalies(
         self, workflow: str | None = None, *, limit: int | None = None, **period: Unpack[Period]
     ) -> JsonObject:
-        """Hours in which a step was slower, or failed more often, than in the same hours of the weeks before."""
+        """Find the hours in which a step was slower or failed more often than at the same hour of earlier weeks."""
         return await self._query_tables("GET", "anomalies", workflow=workflow, limit=limit, **period)
 
-    # --- goals
+    # --- SLOs
 
     async def goals(self, *, all_tenants: bool = False) -> JsonObject:
-        """`items`: all goals, each with its `standing` and its last `breach`."""
+        """Return all SLOs as `items`, each with its status (`standing`) and its last `breach`."""
         query = {"limit": _PAGE_SIZE, "all_tenants": "1" if all_tenants else None}
         first = page = await self._query_tables("GET", "goals", None, **query)
         items, gaps = list(first["items"]), list(first["gaps"])
@@ -137,7 +152,7 @@ class Analytics(AnalyticsFiles):
         }
 
     async def goal(self, name: str) -> JsonObject:
-        """`not_found` without one."""
+        """Return an SLO, or fail with `not_found`."""
         return await self._query_tables("GET", _item_path("goals", name))
 
     async def put_goal(
@@ -150,52 +165,60 @@ class Analytics(AnalyticsFiles):
         notify: str | None = None,
         workflow: str | None = None,
     ) -> JsonObject:
-        """`share` (0.99) of the executions of `workflow`, or else of `name`, in the last `over_s` (28 days) complete
-        within `within_s`, or at all. The workflow `notify` is started once for each breach."""
+        """Create or replace an SLO for `workflow`, which defaults to `name`.
+
+        The fraction `share` (such as 0.99) of the executions in the last `over_s` seconds (28 days by default) must
+        complete, and must do so within `within_s` if that is set. The workflow `notify` is started once for each
+        breach.
+        """
         given = {"within_s": within_s, "over_s": over_s, "notify": notify, "workflow": workflow}
         body = {"share": share} | {field: value for field, value in given.items() if value is not None}
         return await self._put("goals", name, body)
 
     async def delete_goal(self, name: str) -> None:
-        """`not_found` without one."""
+        """Delete an SLO, or fail with `not_found`."""
         await self._connection.call("DELETE", f"/v1/analytics/{_item_path('goals', name)}")
 
     # --- saved queries and dashboards
 
     async def queries(self) -> tuple[JsonObject, ...]:
-        """All saved queries, by name."""
+        """List all saved queries, sorted by name."""
         return await self._list_all("queries")
 
     async def query(self, name: str) -> JsonObject:
-        """Its `sql` is for the method `sql`. `not_found` without one."""
+        """Return a saved query, or fail with `not_found`. To run it, pass its `sql` field to `sql()`."""
         return cast(
             JsonObject, await self._connection.call("GET", f"/v1/analytics/{_item_path('queries', name)}")
         )
 
     async def put_query(self, name: str, sql: str, *, about: str = "") -> JsonObject:
-        """It is checked, and not run: `query_invalid`."""
+        """Validate and save a query without running it. An invalid query fails with `query_invalid`."""
         return await self._put("queries", name, {"sql": sql, "about": about})
 
     async def delete_query(self, name: str) -> None:
-        """`conflict` while a dashboard shows it."""
+        """Delete a saved query. This fails with `conflict` while a dashboard uses it."""
         await self._connection.call("DELETE", f"/v1/analytics/{_item_path('queries', name)}")
 
     async def dashboards(self) -> tuple[JsonObject, ...]:
-        """All dashboards, by name."""
+        """List all dashboards, sorted by name."""
         return await self._list_all("dashboards")
 
     async def dashboard(self, name: str) -> JsonObject:
-        """`not_found` without one."""
+        """Return a dashboard, or fail with `not_found`."""
         return cast(
             JsonObject, await self._connection.call("GET", f"/v1/analytics/{_item_path('dashboards', name)}")
         )
 
     async def put_dashboard(self, name: str, panels: Sequence[JsonObject], *, title: str = "") -> JsonObject:
-        """A panel has `title`; `query`, the name of a saved one, or `sql`; and `show`: table, bars, lines, number."""
+        """Create or replace a dashboard.
+
+        Each panel has a `title`, either `query` (the name of a saved query) or `sql`, and `show` (`table`, `bars`,
+        `lines` or `number`).
+        """
         return await self._put("dashboards", name, {"title": title, "panels": list(panels)})
 
     async def delete_dashboard(self, name: str) -> None:
-        """The saved queries that it shows stay."""
+        """Delete a dashboard, but not the saved queries that it uses."""
         await self._connection.call("DELETE", f"/v1/analytics/{_item_path('dashboards', name)}")
 
     async def _query_tables(self, method: str, path: str, body: Any = None, **given: object) -> JsonObject:
@@ -221,97 +244,97 @@ class Analytics(AnalyticsFiles):
 
 
 class SyncAnalytics(SyncAnalyticsFiles):
-    """The methods of `Analytics`, blocking."""
+    """The blocking version of `Analytics`."""
 
     def __init__(self, calls: Analytics, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         super().__init__(calls, wait)
         self._calls = calls
 
     def sql(self, sql: str, params: Mapping[str, Any] | None = None, *, all_tenants: bool = False) -> Rows:
-        """See Analytics.sql."""
+        """See `Analytics.sql`."""
         return cast(Rows, self._wait(self._calls.sql(sql, params, all_tenants=all_tenants)))
 
     def tables(self) -> tuple[JsonObject, ...]:
-        """See Analytics.tables."""
+        """See `Analytics.tables`."""
         return cast(tuple[JsonObject, ...], self._wait(self._calls.tables()))
 
     def workflows(self) -> JsonObject:
-        """See Analytics.workflows."""
+        """See `Analytics.workflows`."""
         return cast(JsonObject, self._wait(self._calls.workflows()))
 
     def status(self) -> tuple[JsonObject, ...]:
-        """See Analytics.status."""
+        """See `Analytics.status`."""
         return cast(tuple[JsonObject, ...], self._wait(self._calls.status()))
 
     def time(self, workflow: str, **options: Any) -> JsonObject:
-        """See Analytics.time."""
+        """See `Analytics.time`."""
         return cast(JsonObject, self._wait(self._calls.time(workflow, **options)))
 
     def paths(self, workflow: str, **options: Any) -> JsonObject:
-        """See Analytics.paths."""
+        """See `Analytics.paths`."""
         return cast(JsonObject, self._wait(self._calls.paths(workflow, **options)))
 
     def compare(self, workflow: str, **options: Any) -> JsonObject:
-        """See Analytics.compare."""
+        """See `Analytics.compare`."""
         return cast(JsonObject, self._wait(self._calls.compare(workflow, **options)))
 
     def anomalies(self, workflow: str | None = None, **options: Any) -> JsonObject:
-        """See Analytics.anomalies."""
+        """See `Analytics.anomalies`."""
         return cast(JsonObject, self._wait(self._calls.anomalies(workflow, **options)))
 
     def goals(self, *, all_tenants: bool = False) -> JsonObject:
-        """See Analytics.goals."""
+        """See `Analytics.goals`."""
         return cast(JsonObject, self._wait(self._calls.goals(all_tenants=all_tenants)))
 
     def goal(self, name: str) -> JsonObject:
-        """See Analytics.goal."""
+        """See `Analytics.goal`."""
         return cast(JsonObject, self._wait(self._calls.goal(name)))
 
     def put_goal(self, name: str, **terms: Any) -> JsonObject:
-        """See Analytics.put_goal."""
+        """See `Analytics.put_goal`."""
         return cast(JsonObject, self._wait(self._calls.put_goal(name, **terms)))
 
     def delete_goal(self, name: str) -> None:
-        """See Analytics.delete_goal."""
+        """See `Analytics.delete_goal`."""
         self._wait(self._calls.delete_goal(name))
 
     def queries(self) -> tuple[JsonObject, ...]:
-        """See Analytics.queries."""
+        """See `Analytics.queries`."""
         return cast(tuple[JsonObject, ...], self._wait(self._calls.queries()))
 
     def query(self, name: str) -> JsonObject:
-        """See Analytics.query."""
+        """See `Analytics.query`."""
         return cast(JsonObject, self._wait(self._calls.query(name)))
 
     def put_query(self, name: str, sql: str, *, about: str = "") -> JsonObject:
-        """See Analytics.put_query."""
+        """See `Analytics.put_query`."""
         return cast(JsonObject, self._wait(self._calls.put_query(name, sql, about=about)))
 
     def delete_query(self, name: str) -> None:
-        """See Analytics.delete_query."""
+        """See `Analytics.delete_query`."""
         self._wait(self._calls.delete_query(name))
 
     def dashboards(self) -> tuple[JsonObject, ...]:
-        """See Analytics.dashboards."""
+        """See `Analytics.dashboards`."""
         return cast(tuple[JsonObject, ...], self._wait(self._calls.dashboards()))
 
     def dashboard(self, name: str) -> JsonObject:
-        """See Analytics.dashboard."""
+        """See `Analytics.dashboard`."""
         return cast(JsonObject, self._wait(self._calls.dashboard(name)))
 
     def put_dashboard(self, name: str, panels: Sequence[JsonObject], *, title: str = "") -> JsonObject:
-        """See Analytics.put_dashboard."""
+        """See `Analytics.put_dashboard`."""
         return cast(JsonObject, self._wait(self._calls.put_dashboard(name, panels, title=title)))
 
     def delete_dashboard(self, name: str) -> None:
-        """See Analytics.delete_dashboard."""
+        """See `Analytics.delete_dashboard`."""
         self._wait(self._calls.delete_dashboard(name))
 
 
 async def query_tables(
     connection: ClusterConnection, method: str, path: str, query: Mapping[str, str], body: Any = None
 ) -> JsonObject:
-    """A call that the node answers by a query of the tables; `Analytics` says when it is sent again."""
+    """Send a request that makes the node query the analytics tables. See `Analytics` for the retry rules."""
     sent = time.monotonic()
 
     async def is_within_retry_window() -> bool:

@@ -1,7 +1,7 @@
-"""What a client does with a call that others have to agree to: `Client(when_held=WhenHeld(wait=True))`.
+"""Waits for the approval of calls, as configured by `Client(when_held=WhenHeld(wait=True))`.
 
-Such a call is answered with the id of a request. Here that request is followed until the call has an answer of its own,
-which the method then returns as if nobody had been asked.
+A call that needs approval returns the id of a change request. The client polls that request until the call has been
+executed, and then returns the call's response as usual.
 """
 
 from __future__ import annotations
@@ -24,26 +24,30 @@ from thaiyyal.api.approvals.decisions import (
 from thaiyyal.errors import ApiError, ClientError, Unreachable, Untrusted, WaitsForAgreement
 
 _TRUNCATION_SAFE_PATHS: Final = ("/v1/workflows", "/v1/dead-letters:")
-"""Of what these answer the short fields say what was done."""
+"""Paths whose truncated response is enough to describe the result."""
 _resends_max: Final = 5
-"""Of a call that is sent again and is held again, each time by other rules; then WaitsForAgreement is raised."""
+"""The most resends of a call that other rules keep deferring. Then `WaitsForAgreement` is raised."""
 _COLLECTION_PATHS: Final = re.compile(r"/v1/(queues|breakers)(?=/)")
-"""A change of one of them is answered with all."""
+"""Collections that return all of their items when one item is changed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WhenHeld:
-    """Instead of raising WaitsForAgreement at once. Calls that no rule holds are not touched by it."""
+    """Options for calls that need approval, which by default raise `WaitsForAgreement` immediately."""
 
-    wait: bool = False  # until the others have decided; raises NotDone unless they agree
-    timeout_s: float | None = None  # of that wait, for each call; then WaitsForAgreement is raised after all
-    urgent: str | None = None  # why it goes ahead before they agree, where its rule says @urgent
-    on_wait: Callable[[WaitsForAgreement], None] | None = None  # when a wait begins, or is for other people
-    on_end: Callable[[ChangeRequest], None] | None = None  # when the call was done, or will not be
+    wait: bool = False  # wait for the decision; raises `NotDone` unless approved
+    timeout_s: float | None = None  # limit for each wait; then raises `WaitsForAgreement`
+    urgent: str | None = None  # reason to proceed before approval, if the rule has `@urgent`
+    # called when a wait starts or its approvers change
+    on_wait: Callable[[WaitsForAgreement], None] | None = None
+    on_end: Callable[[ChangeRequest], None] | None = None  # called once the outcome is known
 
 
 class NotDone(ClientError):
-    """A call that waited was refused, withdrawn, void or expired, and had no effect. `decision` has the details."""
+    """Raised if a change request was rejected, withdrawn, voided or expired. `decision` has the details.
+
+    The call has had no effect.
+    """
 
     def __init__(self, decision: ChangeRequest) -> None:
         super().__init__(f"{decision.id} was not done: {decision.end_text}")
@@ -51,7 +55,7 @@ class NotDone(ClientError):
 
 
 class AnswerLost(ClientError):
-    """A call that waited was carried out, and what it answered cannot be had. Sent again, it would be done twice."""
+    """Raised if an approved call was executed but its response is lost. Resending it would run it twice."""
 
     def __init__(self, decision: ChangeRequest) -> None:
         super().__init__(f"{decision.id} was done, but its answer cannot be had; do not send it again")
@@ -59,7 +63,7 @@ class AnswerLost(ClientError):
 
 
 class ChangeRequestWaiter:
-    """Brings the held calls of one connection to their answers."""
+    """Follows the change requests of one connection until their calls have a response."""
 
     def __init__(self, connection: ClusterConnection, when: WhenHeld) -> None:
         self._connection = connection
@@ -69,7 +73,10 @@ class ChangeRequestWaiter:
     async def answer(
         self, held: WaitsForAgreement, method: str, path: str, send: Callable[[], Awaitable[Any]]
     ) -> Any:
-        """What the call answers in the end; `send` sends it again. Raises WaitsForAgreement, NotDone, AnswerLost."""
+        """Return the eventual response of a call that needs approval. `send` resends the call.
+
+        Raises `WaitsForAgreement`, `NotDone` or `AnswerLost`.
+        """
         when = self._options
         if not when.wait and when.urgent is None and await self._is_pending(held):
             raise held
@@ -78,9 +85,9 @@ class ChangeRequestWaiter:
         while decision.is_to_be_sent:
             try:
                 response = await send()
-            except WaitsForAgreement as again:  # by one more rule
+            except WaitsForAgreement as again:  # another rule requires approval
                 if again.request != decision.id and (done := await self._poll(decision.id)).was_done:
-                    with suppress(ClientError):  # it is a repetition of that one, whose answer was lost
+                    with suppress(ClientError):  # it duplicates a call whose response was lost
                         await self._decisions.withdraw(again.request)
                     raise AnswerLost(done) from None
                 sends += 1
@@ -97,14 +104,14 @@ class ChangeRequestWaiter:
         return await self._full_response(decision, method, path)
 
     async def _is_pending(self, pending: WaitsForAgreement) -> bool:
-        """Under the key of an earlier call it is that request, which may have been decided long ago."""
+        """Return whether the request is pending. A reused idempotency key can name one that is long decided."""
         try:
             return not (await self._decisions.get(pending.request)).is_settled
         except ClientError:
             return True
 
     async def _wait_until_settled(self, pending: WaitsForAgreement, deadline: float | None) -> ChangeRequest:
-        """The request when it was done, is to be sent again, or will never be done."""
+        """Wait until the call has been executed, must be resent, or can no longer be executed."""
         not_urgent = await self._request_urgent(pending)
         announced: tuple[str, ...] = ()
         delays = poll_delays_s()
@@ -121,21 +128,20 @@ class ChangeRequestWaiter:
         return decision
 
     async def _request_urgent(self, pending: WaitsForAgreement) -> str:
-        """Say that it is urgent, if it is. Returns why that does not help."""
+        """Request an urgent override if one is configured. Return why it failed, or an empty string."""
         if self._options.urgent is None or not pending.waits_for:
             return ""
         try:
             await self._decisions.urgent(pending.request, reason=self._options.urgent)
         except ApiError as refusal:
-            return (
-                "" if refusal.code == "conflict" else refusal.detail or refusal.title
-            )  # conflict: it is decided
-        except Unreachable as error:  # it may have been heard: the request says
+            # a conflict means that it is already decided
+            return "" if refusal.code == "conflict" else refusal.detail or refusal.title
+        except Unreachable as error:  # it may have succeeded, which polling will show
             return str(error)
         return ""
 
     async def _poll(self, request: str) -> ChangeRequest:
-        """A wait of hours outlasts the restart of a node."""
+        """Fetch a change request with extra retries, so that a long wait survives a node restart."""
         budget = self._connection.patience()
         while True:
             try:
@@ -152,7 +158,11 @@ class ChangeRequestWaiter:
             self._options.on_end(decision)
 
     async def _full_response(self, decision: ChangeRequest, method: str, path: str) -> Any:
-        """Of a long answer the cluster keeps the short fields: the others are read from the thing as it is now."""
+        """Return the full response of an executed call.
+
+        The cluster stores only the short fields of a long response. The rest is read from the current state of the
+        resource.
+        """
         if decision.answer is None:
             if method == "DELETE":
                 return None
@@ -170,7 +180,7 @@ class ChangeRequestWaiter:
 
 
 def _resource_path(method: str, path: str, body: Mapping[str, Any]) -> str | None:
-    """Where that is read which a call has answered with."""
+    """Return the path for reading the resource that a call responded with, or None if it is unknown."""
     if method == "PUT":
         return path
     if "id" in body and "workflow_id" in body:

@@ -1,14 +1,15 @@
-"""What waits for somebody's decision: `client.decisions`.
+"""`client.decisions`: change requests and approval steps.
+
+A policy (`client.access.put_rules`) can require that other people approve an API call. The call then becomes a change
+request, such as `rq-17`, which the cluster executes once it is approved. `Client(when_held=…)` makes every call wait
+for this automatically.
 
     try:
         await client.register_workflow(workflow, workflow_id="payout")
-    except WaitsForAgreement as held:
-        await client.decisions.wait(held.request)
+    except WaitsForAgreement as pending:
+        await client.decisions.wait(pending.request)
 
-A rule may ask that others agree to a call (`client.access.put_rules`). Then it waits as a request, `rq-17`, and the
-cluster carries it out when they have. `Client(when_held=…)` has each call wait for that by itself (held.py).
-
-An `approval` step asks a question:
+An `approval` step waits for a person to respond:
 
     for approval in (await client.decisions.list())[1]:
         question = await client.decisions.question(approval.question)
@@ -36,22 +37,26 @@ from thaiyyal.api.executions.starts import new_idempotency_key
 from thaiyyal.models import Execution, parse_dataclass, parse_execution
 
 FINAL_STATUSES: Final = frozenset({"done", "refused", "withdrawn", "expired", "void"})
-"""Of a request. `void`: all had agreed, and it could not be carried out any more."""
+"""The final statuses of a change request. `void` means that it was approved but could no longer run."""
 _poll_first_s: Final = 0.25
 _poll_max_s: Final = 5.0
 _response_wait_s: Final = 3.0
-"""A node writes what a call has answered just after it was done; one that died in between never does."""
+"""The time to wait for the stored response of an executed change request.
+
+A node stores the response just after the call, and never does if it crashes in between.
+"""
 _APPROVAL_PREFIX: Final = "approval:"
 _SIGNAL_PREFIX: Final = "signal:"
 
 
 @dataclass(frozen=True, slots=True)
 class ChangeRequest:
-    """A call that waits until others have agreed, or waited. `urgent`: why it was carried out before that. `raw` is the
-    object as the API sent it.
+    """An API call that needs, or needed, the approval of other people.
 
-    `send_again`: the cluster has not kept it, and whoever asked sends it again when it is `agreed`. `answer`: for
-    whoever asked, what it answered when it was carried out, `{"status", "body", "whole"}`.
+    - `urgent`: the reason for executing it before it was approved.
+    - `send_again`: the cluster did not store the call, so the requester must resend it once the status is `agreed`.
+    - `answer`: the response of the executed call, as `{"status", "body", "whole"}`. Only the requester sees it.
+    - `raw`: the object as the API sent it.
     """
 
     id: str
@@ -72,28 +77,28 @@ class ChangeRequest:
 
     @property
     def has_ended(self) -> bool:
-        """It waits for nobody any more, and is not being carried out."""
+        """Whether the request has reached a final status."""
         return self.status in FINAL_STATUSES
 
     @property
     def was_done(self) -> bool:
-        """It was carried out; as urgent it may still wait for its agreement, or have been refused afterwards."""
+        """Whether the call was executed. An urgent call may still await approval, or have been rejected later."""
         went_ahead = self.urgent is not None and self.status in ("waiting", "refused")
         return self.status == "done" or went_ahead
 
     @property
     def is_to_be_sent(self) -> bool:
-        """It goes through when whoever asked for it sends it again."""
+        """Whether the call is approved and the requester must now resend it."""
         return self.status == "agreed" and self.send_again
 
     @property
     def is_settled(self) -> bool:
-        """Whoever asked for it has nothing to wait for."""
+        """Whether the requester has nothing left to wait for."""
         return self.has_ended or self.was_done or self.is_to_be_sent
 
     @property
     def end_text(self) -> str:
-        """Its status with the reason, for people: `refused by jwt:fay: too much`."""
+        """The status and its reason as display text, such as `refused by jwt:fay: too much`."""
         if self.status == "expired" and not self.outcome:
             return (
                 "expired, since it was not " + ("agreed to" if self.waits_for else "sent again") + " in time"
@@ -106,8 +111,11 @@ class ChangeRequest:
 
 @dataclass(frozen=True, slots=True)
 class Approval:
-    """An `approval` step that waits, and that this client's login may answer; or, with `may_reply`, about which it was
-    asked back. Where several people have to agree, `agreed` are those who have; `missing` more must."""
+    """A waiting `approval` step that the caller may decide.
+
+    With `may_reply`, an approver has instead asked the caller for more information. If several approvals are required,
+    `agreed` lists the approvers so far, and `missing` is the number still needed.
+    """
 
     execution_id: str
     workflow_id: str
@@ -124,19 +132,19 @@ class Approval:
 
     @property
     def question(self) -> str:
-        """The id of its question, which tells the items of a loop apart: `0001a2…/boss@2`."""
+        """The id for `decisions.question`, which includes the loop iteration, such as `0001a2…/boss@2`."""
         return format_approval_step_id(self.execution_id, self.step, self.path)
 
     @property
     def id(self) -> str:
-        """Its execution and its signal: `0001a2…/boss`. `signal_of` reads it."""
+        """The execution and signal as one id, such as `0001a2…/boss`. See `parse_approval_id`."""
         name = self.signal.removeprefix(_APPROVAL_PREFIX)
         is_plain = name != self.signal and not name.startswith(_SIGNAL_PREFIX)
         return f"{self.execution_id}/{name if is_plain else _SIGNAL_PREFIX + self.signal}"
 
 
 def parse_approval_id(id: str) -> tuple[str, str]:
-    """(execution, signal) of an approval's id. The signal is empty for what is none."""
+    """Split an approval id into the execution id and the signal. The signal is empty for any other string."""
     execution_id, _, name = id.partition("/")
     if name.startswith(_SIGNAL_PREFIX):
         return execution_id, name.removeprefix(_SIGNAL_PREFIX)
@@ -144,42 +152,47 @@ def parse_approval_id(id: str) -> tuple[str, str]:
 
 
 class DecisionCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.decisions`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def list(self, *, all: bool = False) -> tuple[tuple[ChangeRequest, ...], tuple[Approval, ...]]:
-        """Calls that wait for this client's agreement, or that it has sent, and approvals that it may decide: of each
-        the newest 200. `all`: calls that have ended, too."""
+        """Return the caller's newest 200 change requests and newest 200 approvals.
+
+        These are the requests that the caller sent or can approve, and the approvals that the caller may decide. `all`
+        includes requests that have ended.
+        """
         response = await self._connection.call("GET", "/v1/decisions", query={"all": "1"} if all else None)
         return tuple(map(_parse_change_request, response["decisions"])), tuple(
             map(_parse_approval, response.get("approvals", ()))
         )
 
     async def get(self, request: str) -> ChangeRequest:
-        """One call; `raw` has what would be done (`request`), and what is there (`before`)."""
+        """Return a change request. Its `raw` has the proposed call (`request`) and the current state (`before`)."""
         return _parse_change_request(await self._connection.call("GET", _path(request)))
 
     async def agree(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """With the last agreement the call is carried out: `outcome` says what became of it."""
+        """Approve a change request. The last required approval executes the call, and `outcome` has the result."""
         return await self._decide(request, "agree", {"comment": comment})
 
     async def refuse(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """The call is not carried out."""
+        """Reject a change request, so that its call is not executed."""
         return await self._decide(request, "refuse", {"comment": comment})
 
     async def withdraw(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """Take back a call of one's own."""
+        """Withdraw one of the caller's own change requests."""
         return await self._decide(request, "withdraw", {"comment": comment})
 
     async def urgent(self, request: str, *, reason: str) -> ChangeRequest:
-        """Have a call of one's own carried out before the others have agreed, where its rule allows that."""
+        """Execute the caller's own change request before it is approved, if its policy rule allows that."""
         return await self._decide(request, "urgent", {"reason": reason})
 
     async def wait(self, request: str, *, timeout_s: float | None = None) -> ChangeRequest:
-        """The call when it was carried out, is to be sent again, or never will be done; after `timeout_s` as it is
-        then."""
+        """Wait until a change request has been executed, must be resent, or can no longer be executed.
+
+        After `timeout_s`, return it in its current state.
+        """
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
         delays = poll_delays_s()
         while not (found := await self.get(request)).is_settled:
@@ -190,8 +203,11 @@ class DecisionCalls:
         return await wait_for_stored_response(self, found) if await self._expects_response(found) else found
 
     async def question(self, id: str) -> ApprovalDetails:
-        """What an approval asks, also after it was answered. `id`: `EXECUTION/STEP`, in a loop `EXECUTION/STEP@2`;
-        raises ValueError for another one. Big values are only named: `client.fetch` gets them."""
+        """Return the details of an approval, even if it has already been decided.
+
+        `id` is `EXECUTION/STEP`, or `EXECUTION/STEP@2` in a loop. Any other form raises `ValueError`. Large values are
+        references, which `client.fetch` resolves.
+        """
         execution_id, step, path = parse_approval_step_id(id)
         query = {"path": ",".join(map(str, path))} if path else None
         url = _execution_path(execution_id, "questions", step)
@@ -205,9 +221,13 @@ class DecisionCalls:
         *,
         key: str | None = None,
     ) -> Execution:
-        """Decide it. `choice`: one of its `choices`, or `approved` or `rejected` where it has none. `fields`: those of
-        its form, files as `File`, and `comment`. A wrong answer is an ApiError `decision_invalid`, whose `problems`
-        have the names of the fields; the step waits on. Under one `key` an answer counts once."""
+        """Decide an approval.
+
+        `choice` is one of its `choices`, or `approved` or `rejected` if it has none. `fields` holds the form fields and
+        `comment`, with files as `File`. Only one response counts for each `key`.
+
+        An invalid response fails with `decision_invalid`, whose `problems` name the fields, and the step keeps waiting.
+        """
         approval = await self.question(question) if isinstance(question, str) else question
         payload = await upload_if_large(self._connection, approval.payload(choice, fields))
         key = key or new_idempotency_key()
@@ -216,15 +236,15 @@ class DecisionCalls:
         return parse_execution(await self._connection.call("POST", url, body=body, key=key))
 
     async def hand_on(self, question: ApprovalDetails | str, to: str, *, text: str = "") -> ApprovalDetails:
-        """Let somebody else answer it: a login or a group, as `approvers` names them."""
+        """Delegate an approval to a user or group, written as in `approvers`."""
         return await self._post_message(question, "hand-on", {"to": to, "text": text})
 
     async def ask_back(self, question: ApprovalDetails | str, text: str) -> ApprovalDetails:
-        """Ask whoever has started the execution; the question waits on."""
+        """Ask the person who started the execution for more information. The approval keeps waiting."""
         return await self._post_message(question, "ask-back", {"text": text})
 
     async def reply(self, question: ApprovalDetails | str, text: str) -> ApprovalDetails:
-        """Answer what was asked back."""
+        """Reply to an approver's request for more information."""
         return await self._post_message(question, "reply", {"text": text})
 
     async def _post_message(
@@ -240,7 +260,7 @@ class DecisionCalls:
         )
 
     async def _expects_response(self, decision: ChangeRequest) -> bool:
-        """Others would wait for an answer that they never get."""
+        """Return whether the response is still missing and the caller is the requester, who alone can see it."""
         if not _lacks_response(decision):
             return False
         return bool((await self._connection.call("GET", "/v1/whoami"))["subject"] == decision.by)
@@ -251,44 +271,44 @@ class DecisionCalls:
 
 
 class SyncDecisions:
-    """`SyncClient.decisions`: the methods of `DecisionCalls`, blocking."""
+    """The blocking version of `DecisionCalls`, available as `SyncClient.decisions`."""
 
     def __init__(self, calls: DecisionCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def list(self, *, all: bool = False) -> tuple[tuple[ChangeRequest, ...], tuple[Approval, ...]]:
-        """See DecisionCalls.list."""
+        """See `DecisionCalls.list`."""
         return cast(
             tuple[tuple[ChangeRequest, ...], tuple[Approval, ...]], self._wait(self._calls.list(all=all))
         )
 
     def get(self, request: str) -> ChangeRequest:
-        """See DecisionCalls.get."""
+        """See `DecisionCalls.get`."""
         return cast(ChangeRequest, self._wait(self._calls.get(request)))
 
     def agree(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """See DecisionCalls.agree."""
+        """See `DecisionCalls.agree`."""
         return cast(ChangeRequest, self._wait(self._calls.agree(request, comment=comment)))
 
     def refuse(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """See DecisionCalls.refuse."""
+        """See `DecisionCalls.refuse`."""
         return cast(ChangeRequest, self._wait(self._calls.refuse(request, comment=comment)))
 
     def withdraw(self, request: str, *, comment: str = "") -> ChangeRequest:
-        """See DecisionCalls.withdraw."""
+        """See `DecisionCalls.withdraw`."""
         return cast(ChangeRequest, self._wait(self._calls.withdraw(request, comment=comment)))
 
     def urgent(self, request: str, *, reason: str) -> ChangeRequest:
-        """See DecisionCalls.urgent."""
+        """See `DecisionCalls.urgent`."""
         return cast(ChangeRequest, self._wait(self._calls.urgent(request, reason=reason)))
 
     def wait(self, request: str, *, timeout_s: float | None = None) -> ChangeRequest:
-        """See DecisionCalls.wait."""
+        """See `DecisionCalls.wait`."""
         return cast(ChangeRequest, self._wait(self._calls.wait(request, timeout_s=timeout_s)))
 
     def question(self, id: str) -> ApprovalDetails:
-        """See DecisionCalls.question."""
+        """See `DecisionCalls.question`."""
         return cast(ApprovalDetails, self._wait(self._calls.question(id)))
 
     def answer(
@@ -299,24 +319,24 @@ class SyncDecisions:
         *,
         key: str | None = None,
     ) -> Execution:
-        """See DecisionCalls.answer."""
+        """See `DecisionCalls.answer`."""
         return cast(Execution, self._wait(self._calls.answer(question, choice, fields, key=key)))
 
     def hand_on(self, question: ApprovalDetails | str, to: str, *, text: str = "") -> ApprovalDetails:
-        """See DecisionCalls.hand_on."""
+        """See `DecisionCalls.hand_on`."""
         return cast(ApprovalDetails, self._wait(self._calls.hand_on(question, to, text=text)))
 
     def ask_back(self, question: ApprovalDetails | str, text: str) -> ApprovalDetails:
-        """See DecisionCalls.ask_back."""
+        """See `DecisionCalls.ask_back`."""
         return cast(ApprovalDetails, self._wait(self._calls.ask_back(question, text)))
 
     def reply(self, question: ApprovalDetails | str, text: str) -> ApprovalDetails:
-        """See DecisionCalls.reply."""
+        """See `DecisionCalls.reply`."""
         return cast(ApprovalDetails, self._wait(self._calls.reply(question, text)))
 
 
 def poll_delays_s() -> Iterator[float]:
-    """Between two looks at a request: people take their time."""
+    """Yield growing delays for polling a change request, because approvers can take a long time."""
     pause_s = _poll_first_s
     while True:
         yield pause_s
@@ -324,7 +344,7 @@ def poll_delays_s() -> Iterator[float]:
 
 
 async def wait_for_stored_response(calls: DecisionCalls, decision: ChangeRequest) -> ChangeRequest:
-    """A call of one's own, after the moment that it takes until its answer is written."""
+    """Poll the caller's own change request briefly, until the response of its call has been stored."""
     deadline = time.monotonic() + _response_wait_s
     while _lacks_response(decision) and time.monotonic() < deadline:
         await asyncio.sleep(_poll_first_s)

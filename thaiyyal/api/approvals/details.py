@@ -1,4 +1,4 @@
-"""What an `approval` step asks, as `client.decisions.question` gives it."""
+"""The form and status of an `approval` step, as `client.decisions.question` returns them."""
 
 from __future__ import annotations
 
@@ -10,15 +10,21 @@ from typing import Any, Final
 from thaiyyal.models import parse_dataclass
 
 DEFAULT_CHOICES: Final = ("approved", "rejected")
-"""The choices of an approval that names none."""
+"""The choices of an approval that does not define its own."""
 _STEP_WITH_PATH: Final = re.compile(r"(.*)@((?:[0-9]{1,9}(?:,[0-9]{1,9})*)?)", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
 class ApprovalDetails:
-    """`status`: `waiting`, `decided`, `timed_out` or `ended`. `show`: its values by their names. `form`: the
-    declarations of its fields by theirs. `choices` None: it is approved or rejected. `decisions`: `{"by", "at",
-    "answer"}` of each who has answered. `talk`: `{"kind", "by", "to", "text", "at"}` of what else has happened."""
+    """The content, form and status of an approval.
+
+    - `status`: `waiting`, `decided`, `timed_out` or `ended`.
+    - `show`: the values to display, by name.
+    - `form`: the field declarations, by name.
+    - `choices`: None if the approval can only be approved or rejected.
+    - `decisions`: `{"by", "at", "answer"}` for each approver who has responded.
+    - `talk`: `{"kind", "by", "to", "text", "at"}` for other activity, such as delegations and replies.
+    """
 
     execution_id: str
     workflow_id: str
@@ -44,11 +50,11 @@ class ApprovalDetails:
 
     @property
     def id(self) -> str:
-        """See `question_id`."""
+        """The id of this approval. See `format_approval_step_id`."""
         return format_approval_step_id(self.execution_id, self.step, self.path)
 
     def payload(self, choice: str, fields: Mapping[str, Any] | None = None) -> dict[str, Any]:
-        """An answer as its signal has it. The node says what is wrong with it."""
+        """Build the signal payload for a response. The node validates it."""
         is_yes_or_no = self.choices is None and choice in DEFAULT_CHOICES
         return {
             **(fields or {}),
@@ -57,13 +63,13 @@ class ApprovalDetails:
 
 
 def format_approval_step_id(execution_id: str, step: str, path: Sequence[int] = ()) -> str:
-    """`0001a2…/boss`; in loops with the numbers of its items, from 0: `0001a2…/boss@0,2`."""
+    """Return an id such as `0001a2…/boss`, or `0001a2…/boss@0,2` with zero-based loop indexes."""
     in_loops = f"@{','.join(map(str, path))}" if path or _STEP_WITH_PATH.fullmatch(step) else ""
     return f"{execution_id}/{step}{in_loops}"
 
 
 def parse_approval_step_id(id: str) -> tuple[str, str, tuple[int, ...]]:
-    """(execution, step, path) of a question's id. Raises ValueError for what is none."""
+    """Split the id of an approval step into `(execution, step, path)`, or raise `ValueError`."""
     execution_id, _, step = id.partition("/")
     path: tuple[int, ...] = ()
     if (found := _STEP_WITH_PATH.fullmatch(step)) is not None:
@@ -74,7 +80,7 @@ def parse_approval_step_id(id: str) -> tuple[str, str, tuple[int, ...]]:
 
 
 def parse_approval_details(item: Mapping[str, Any]) -> ApprovalDetails:
-    """From the object that the API sent."""
+    """Build an `ApprovalDetails` from its JSON object."""
     changed = {
         **item,
         **{name: tuple(item[name]) for name in ("path", "approvers", "decisions", "talk")},

@@ -1,7 +1,9 @@
-"""Reports for auditors, and reviews of access: `client.compliance` of a `Client` or a `SyncClient`.
+"""`client.compliance`: compliance reports and access reviews.
 
-report = await client.compliance.report("soc2", "2026-01-01", "2026-03-31")
-failing = [check["id"] for check in report["checks"] if check["result"] == "exceptions"]
+For example:
+
+    report = await client.compliance.report("soc2", "2026-01-01", "2026-03-31")
+    failing = [check["id"] for check in report["checks"] if check["result"] == "exceptions"]
 """
 
 from __future__ import annotations
@@ -16,17 +18,17 @@ from thaiyyal._transport.connection import ClusterConnection
 Document = Mapping[str, Any]
 OnProgress = Callable[[float], None]
 _REVIEW_BATCH_MAX: Final = 100
-"""A node takes no more at once."""
+"""The most entries that a node accepts in each list of a review request."""
 
 
 class ComplianceCalls:
-    """The calls; a part of Client."""
+    """The methods of `client.compliance`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def standards(self) -> Document:
-        """`standards` that there are reports for, and all `checks` with the controls that they speak to."""
+        """Return the supported `standards`, and all `checks` with the controls that they cover."""
         found: Document = await self._connection.call("GET", "/v1/compliance/standards")
         return found
 
@@ -57,7 +59,10 @@ class ComplianceCalls:
         organization: str | None = None,
         on_progress: OnProgress | None = None,
     ) -> Mapping[str, str]:
-        """The same as signed files: texts by name, to be written as UTF-8 with their line ends as they are."""
+        """Generate a report as signed files, and return their texts by file name.
+
+        Write the files as UTF-8, without changing their line endings.
+        """
         return await self._poll_report(standard, "files", first, last, tenant, organization, on_progress)
 
     async def _poll_report(
@@ -81,7 +86,7 @@ class ComplianceCalls:
         return found
 
     async def review(self) -> Document:
-        """Who may do what in the tenant: all `entries`, each with its last use and its last review."""
+        """Return all access `entries` of the tenant, each with its last use and last review."""
         found: dict[str, Any] = await self._connection.call("GET", "/v1/access/review")
         while (cursor := found.pop("cursor")) is not None:
             page = await self._connection.call("GET", "/v1/access/review", query={"cursor": cursor})
@@ -89,7 +94,10 @@ class ComplianceCalls:
         return found
 
     async def answer_review(self, *, keep: Iterable[str] = (), take_away: Iterable[str] = ()) -> None:
-        """By the ids of entries. What is taken away is gone when it returns; each answer is in the audit log."""
+        """Confirm (`keep`) or revoke (`take_away`) access review entries by id.
+
+        Revocations take effect before this returns. Each decision is recorded in the audit log.
+        """
         keep_ids, revoke_ids = list(keep), list(take_away)
         for at in range(0, max(len(keep_ids), len(revoke_ids)), _REVIEW_BATCH_MAX):
             body = {
@@ -100,32 +108,32 @@ class ComplianceCalls:
 
 
 class SyncCompliance:
-    """ComplianceCalls for SyncClient."""
+    """The blocking version of `ComplianceCalls`."""
 
     def __init__(self, calls: ComplianceCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def standards(self) -> Document:
-        """See ComplianceCalls.standards."""
+        """See `ComplianceCalls.standards`."""
         found: Document = self._wait(self._calls.standards())
         return found
 
     def report(self, standard: str, first: date | str, last: date | str, **options: Any) -> Document:
-        """See ComplianceCalls.report."""
+        """See `ComplianceCalls.report`."""
         found: Document = self._wait(self._calls.report(standard, first, last, **options))
         return found
 
     def files(self, standard: str, first: date | str, last: date | str, **options: Any) -> Mapping[str, str]:
-        """See ComplianceCalls.files."""
+        """See `ComplianceCalls.files`."""
         found: Mapping[str, str] = self._wait(self._calls.files(standard, first, last, **options))
         return found
 
     def review(self) -> Document:
-        """See ComplianceCalls.review."""
+        """See `ComplianceCalls.review`."""
         found: Document = self._wait(self._calls.review())
         return found
 
     def answer_review(self, *, keep: Iterable[str] = (), take_away: Iterable[str] = ()) -> None:
-        """See ComplianceCalls.answer_review."""
+        """See `ComplianceCalls.answer_review`."""
         self._wait(self._calls.answer_review(keep=keep, take_away=take_away))

@@ -1,9 +1,9 @@
-"""The audit log from Python: `client.audit` of a `Client` or a `SyncClient`.
+"""`client.audit`: reads and exports the audit log.
 
     async with Client("10.0.0.1:7410") as client:
         records, more = await client.audit.list(who="ann", refused=True)
 
-A record is a mapping with `number`, `at` (milliseconds since 1970), `tenant`, `who`, `action` and what else is known.
+A record is a mapping with `number`, `at` (Unix time in milliseconds), `tenant`, `who`, `action` and further details.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _END: Final = None
 
 
 class AuditCalls:
-    """The calls; a part of Client."""
+    """The methods of `client.audit`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -39,7 +39,10 @@ class AuditCalls:
         limit: int = 50,
         cursor: str | None = None,
     ) -> tuple[tuple[Record, ...], str | None]:
-        """(records, newest first; the cursor of what follows). There may be a cursor after a page with few records."""
+        """Return a page of records, newest first, and the cursor for the next page.
+
+        Even a page with fewer than `limit` records can have a cursor.
+        """
         query = _query_params(
             who=who, action=action, target=target, tenant=tenant, since=since, until=until, cursor=cursor
         )
@@ -50,26 +53,29 @@ class AuditCalls:
     def export(
         self, *, tenant: str | None = None, since: float | None = None, until: float | None = None
     ) -> AsyncIterator[bytes]:
-        """Signed lines, oldest record first. Not whole unless the iterator ends without an error."""
+        """Stream the audit log as signed lines, oldest record first.
+
+        The export is complete only if the iterator ends without an error.
+        """
         query = urlencode(_query_params(tenant=tenant, since=since, until=until))
         return self._connection.parts(f"/v1/audit:export{'?' if query else ''}{query}")
 
     def export_history(self, execution_id: str) -> AsyncIterator[bytes]:
-        """The same of the events of an execution."""
+        """Stream the events of an execution as signed lines, like `export`."""
         return self._connection.parts(f"/v1/executions/{quote(execution_id, safe='')}/history:export")
 
     async def status(self) -> Mapping[str, Any]:
-        """How far the log reaches: `segments`, `gone`, `outside_time`, `disk`, `archive`, `stamps`."""
+        """Return the status of the log: `segments`, `gone`, `outside_time`, `disk`, `archive` and `stamps`."""
         found: Mapping[str, Any] = await self._connection.call("GET", "/v1/audit/status")
         return found
 
     async def prove(self, number: int) -> Mapping[str, Any]:
-        """That this record is in the log. As JSON in a file, `thaiyyal-node audit verify` checks it."""
+        """Return an inclusion proof for a record. Save it as JSON to check it with `thaiyyal-node audit verify`."""
         found: Mapping[str, Any] = await self._connection.call("GET", f"/v1/audit/records/{number:d}/proof")
         return found
 
     async def seal(self) -> Mapping[str, Any]:
-        """End the open segment; its `number`, `first` and `last`."""
+        """Finalize the open segment, and return its `number`, `first` and `last`."""
         found: Mapping[str, Any] = await self._connection.call("POST", "/v1/audit:seal")
         return found
 
@@ -83,7 +89,7 @@ def _query_params(**fields: str | float | None) -> dict[str, str]:
 
 
 class SyncAudit:
-    """AuditCalls for SyncClient."""
+    """The blocking version of `AuditCalls`."""
 
     def __init__(self, calls: AuditCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
@@ -91,30 +97,30 @@ class SyncAudit:
         self.streams = SyncStreams(calls.streams, wait)
 
     def list(self, **filters: Any) -> tuple[tuple[Record, ...], str | None]:
-        """See AuditCalls.list."""
+        """See `AuditCalls.list`."""
         found: tuple[tuple[Record, ...], str | None] = self._wait(self._calls.list(**filters))
         return found
 
     def export(self, **filters: Any) -> Iterator[bytes]:
-        """See AuditCalls.export."""
+        """See `AuditCalls.export`."""
         return self._iterate_blocking(self._calls.export(**filters))
 
     def export_history(self, execution_id: str) -> Iterator[bytes]:
-        """See AuditCalls.export_history."""
+        """See `AuditCalls.export_history`."""
         return self._iterate_blocking(self._calls.export_history(execution_id))
 
     def status(self) -> Mapping[str, Any]:
-        """See AuditCalls.status."""
+        """See `AuditCalls.status`."""
         found: Mapping[str, Any] = self._wait(self._calls.status())
         return found
 
     def prove(self, number: int) -> Mapping[str, Any]:
-        """See AuditCalls.prove."""
+        """See `AuditCalls.prove`."""
         found: Mapping[str, Any] = self._wait(self._calls.prove(number))
         return found
 
     def seal(self) -> Mapping[str, Any]:
-        """See AuditCalls.seal."""
+        """See `AuditCalls.seal`."""
         found: Mapping[str, Any] = self._wait(self._calls.seal())
         return found
 

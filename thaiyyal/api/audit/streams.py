@@ -1,9 +1,9 @@
-"""Where the audit log is sent: `client.audit.streams` of a `Client` or a `SyncClient`.
+"""`client.audit.streams`: forwards the audit log to external systems.
 
     await client.audit.streams.put("siem", "syslog+tls://siem.example.org:6514", form="ocsf")
 
-A stream is a mapping, as the API has it: `name`, `to`, `state`, `problem`, `behind_records`, `behind_s` and more.
-`of` is for an admin of all tenants: the tenant whose stream is meant, where it is not one of the cluster.
+A stream is the JSON object of the API, with `name`, `to`, `state`, `problem`, `behind_records`, `behind_s` and more. An
+admin of all tenants passes `of` to select a tenant's stream instead of a cluster-wide one.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Stream = Mapping[str, Any]
 
 
 class StreamCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.audit.streams`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -40,8 +40,11 @@ class StreamCalls:
         backlog_per_s: int | None = None,
         of: str | None = None,
     ) -> Stream:
-        """Make one, or replace all that is said of it; it keeps its place unless `since` (Unix time) is given.
-        `ca` is PEM; the secrets are named."""
+        """Create a stream, or replace all of its settings.
+
+        An existing stream keeps its position in the log unless you pass `since` (Unix time). `ca` is PEM text.
+        `certificate_secret` and `header_secret` are the names of secrets.
+        """
         fields = {
             "to": to,
             "as": form,
@@ -61,61 +64,61 @@ class StreamCalls:
         )
 
     async def list(self, *, of: str | None = None) -> tuple[Stream, ...]:
-        """All that the caller may see."""
+        """List the streams that the caller may see."""
         return tuple(
             (await self._connection.call("GET", "/v1/audit/streams", query=_tenant_query(of)))["streams"]
         )
 
     async def get(self, name: str, *, of: str | None = None) -> Stream:
-        """`not_found` without one."""
+        """Return a stream, or fail with `not_found`."""
         return cast(Stream, await self._connection.call("GET", _path(name), query=_tenant_query(of)))
 
     async def pause(self, name: str, *, of: str | None = None) -> Stream:
-        """Send nothing for now; it keeps its place."""
+        """Pause a stream. It keeps its position in the log."""
         return cast(
             Stream, await self._connection.call("POST", f"{_path(name)}/pause", query=_tenant_query(of))
         )
 
     async def resume(self, name: str, *, of: str | None = None) -> Stream:
-        """Go on from there."""
+        """Resume a paused stream from its position."""
         return cast(
             Stream, await self._connection.call("POST", f"{_path(name)}/resume", query=_tenant_query(of))
         )
 
     async def delete(self, name: str, *, of: str | None = None) -> None:
-        """`not_found` without one."""
+        """Delete a stream, or fail with `not_found`."""
         await self._connection.call("DELETE", _path(name), query=_tenant_query(of))
 
 
 class SyncStreams:
-    """The methods of `StreamCalls`, blocking."""
+    """The blocking version of `StreamCalls`."""
 
     def __init__(self, calls: StreamCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def put(self, name: str, to: str, **more: Any) -> Stream:
-        """See StreamCalls.put."""
+        """See `StreamCalls.put`."""
         return cast(Stream, self._wait(self._calls.put(name, to, **more)))
 
     def list(self, *, of: str | None = None) -> tuple[Stream, ...]:
-        """See StreamCalls.list."""
+        """See `StreamCalls.list`."""
         return cast(tuple[Stream, ...], self._wait(self._calls.list(of=of)))
 
     def get(self, name: str, *, of: str | None = None) -> Stream:
-        """See StreamCalls.get."""
+        """See `StreamCalls.get`."""
         return cast(Stream, self._wait(self._calls.get(name, of=of)))
 
     def pause(self, name: str, *, of: str | None = None) -> Stream:
-        """See StreamCalls.pause."""
+        """See `StreamCalls.pause`."""
         return cast(Stream, self._wait(self._calls.pause(name, of=of)))
 
     def resume(self, name: str, *, of: str | None = None) -> Stream:
-        """See StreamCalls.resume."""
+        """See `StreamCalls.resume`."""
         return cast(Stream, self._wait(self._calls.resume(name, of=of)))
 
     def delete(self, name: str, *, of: str | None = None) -> None:
-        """See StreamCalls.delete."""
+        """See `StreamCalls.delete`."""
         self._wait(self._calls.delete(name, of=of))
 
 

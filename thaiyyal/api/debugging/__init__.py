@@ -1,0 +1,1 @@
+"""Client calls for debugging. Start with `time_travel.py`. `breakpoints.py` is `client.breakpoints`."""

@@ -1,11 +1,11 @@
-"""Holding live executions before a step: `client.breakpoints` of a `Client` or a `SyncClient`.
+"""`client.breakpoints`: pauses live executions before a step.
 
     point = await client.breakpoints.add("order", "charge", when="input.total > 1000", for_s=600)
-    for held in (await client.breakpoints.get(point.id)).held:
-        await client.breakpoints.go_on(held.execution_id, step=held.step, path=held.path)
+    for paused in (await client.breakpoints.get(point.id)).held:
+        await client.breakpoints.go_on(paused.execution_id, step=paused.step, path=paused.path)
     await client.breakpoints.remove(point.id)
 
-A held step is skipped by `client.skip`, and looked at by `client.at`.
+Use `client.at` to inspect a paused step, and `client.skip` to skip it.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _UNSET: Final = object()
 
 @dataclass(frozen=True, slots=True)
 class PausedStep:
-    """A step that has not begun, and waits at a breakpoint. `path`: its round in each loop around it."""
+    """A step that is paused at a breakpoint before it starts. `path` is its index in each enclosing loop."""
 
     execution_id: str
     step: str
@@ -35,8 +35,10 @@ class PausedStep:
 
 @dataclass(frozen=True, slots=True)
 class Breakpoint:
-    """It holds at most `most` executions at once. `problem`: why `when` could not be evaluated, the first time that it
-    could not. `raw` has everything that the node said."""
+    """A breakpoint, which pauses up to `most` executions at a time.
+
+    `problem` is the first error from evaluating `when`. `raw` is the full response.
+    """
 
     id: str
     workflow_id: str
@@ -52,7 +54,7 @@ class Breakpoint:
 
 
 class BreakpointCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.breakpoints`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -66,29 +68,35 @@ class BreakpointCalls:
         for_s: float | None = None,
         most: int | None = None,
     ) -> Breakpoint:
-        """Hold executions of this workflow before `step`, where the expression `when` holds. Unless said otherwise for
-        an hour, and 10 at once. A wrong condition is refused with its `position`."""
+        """Pause the workflow's executions before `step` if the expression `when` is true.
+
+        By default, the breakpoint lasts an hour and pauses up to 10 executions at a time. An invalid expression is
+        rejected with the `position` of the error.
+        """
         given = {"when": when, "for_s": for_s, "most": most}
         body = {"workflow_id": workflow_id, "step": step} | {k: v for k, v in given.items() if v is not None}
         return _parse_breakpoint(await self._connection.call("POST", "/v1/breakpoints", body=body))
 
     async def list(self, *, workflow_id: str | None = None) -> tuple[Breakpoint, ...]:
-        """Those that have not ended, oldest first, each with what it holds."""
+        """List the active breakpoints with their paused steps, oldest first."""
         query = {} if workflow_id is None else {"workflow_id": workflow_id}
         response = await self._connection.call("GET", "/v1/breakpoints", query=query)
         return tuple(map(_parse_breakpoint, response["breakpoints"]))
 
     async def get(self, breakpoint_id: str) -> Breakpoint:
-        """`not_found` once it has ended."""
+        """Return a breakpoint, or fail with `not_found` if it has ended."""
         return _parse_breakpoint(await self._connection.call("GET", _path(breakpoint_id)))
 
     async def extend(self, breakpoint_id: str, *, for_s: float) -> Breakpoint:
-        """Let it end no sooner than `for_s` from now, and no later than a day after it was added."""
+        """Keep a breakpoint active for at least `for_s` more seconds, up to one day after it was added."""
         path = f"{_path(breakpoint_id)}/extend"
         return _parse_breakpoint(await self._connection.call("POST", path, body={"for_s": for_s}))
 
     async def remove(self, breakpoint_id: str) -> Breakpoint:
-        """What it holds goes on, and is in `held` of the answer. `not_found` once it has ended."""
+        """Remove a breakpoint, or fail with `not_found` if it has ended.
+
+        Its paused steps resume, and the result lists them in `held`.
+        """
         return _parse_breakpoint(await self._connection.call("DELETE", _path(breakpoint_id)))
 
     async def go_on(
@@ -101,11 +109,13 @@ class BreakpointCalls:
         reason: str = "",
         by: str = "",
     ) -> Execution:
-        """Let a held step run: in every round that is held, or in that of `path`; without `step` all that are held.
-        `input` is what one step gets in place of what it would get. A write then gets a new idempotency key, even if it
-        is in doubt.
+        """Resume steps that are paused at a breakpoint.
 
-        `conflict` where nothing is held, or the input cannot be edited; the text says why.
+        Without `step`, all paused steps resume. Without `path`, the step resumes in every paused loop iteration.
+        `input` replaces the input of a single step. A write then gets a new idempotency key, even if it is in doubt.
+
+        This fails with `conflict` if nothing is paused or the input cannot be edited. The error message gives the
+        reason.
         """
         key = new_idempotency_key()
         body: dict[str, Any] = {"reason": reason, "by": by, "key": key}
@@ -120,34 +130,34 @@ class BreakpointCalls:
 
 
 class SyncBreakpoints:
-    """`SyncClient.breakpoints`: the methods of `BreakpointCalls`, blocking."""
+    """The blocking version of `BreakpointCalls`, available as `SyncClient.breakpoints`."""
 
     def __init__(self, calls: BreakpointCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def add(self, workflow_id: str, step: str, **options: Any) -> Breakpoint:
-        """See BreakpointCalls.add."""
+        """See `BreakpointCalls.add`."""
         return cast(Breakpoint, self._wait(self._calls.add(workflow_id, step, **options)))
 
     def list(self, *, workflow_id: str | None = None) -> tuple[Breakpoint, ...]:
-        """See BreakpointCalls.list."""
+        """See `BreakpointCalls.list`."""
         return cast(tuple[Breakpoint, ...], self._wait(self._calls.list(workflow_id=workflow_id)))
 
     def get(self, breakpoint_id: str) -> Breakpoint:
-        """See BreakpointCalls.get."""
+        """See `BreakpointCalls.get`."""
         return cast(Breakpoint, self._wait(self._calls.get(breakpoint_id)))
 
     def extend(self, breakpoint_id: str, *, for_s: float) -> Breakpoint:
-        """See BreakpointCalls.extend."""
+        """See `BreakpointCalls.extend`."""
         return cast(Breakpoint, self._wait(self._calls.extend(breakpoint_id, for_s=for_s)))
 
     def remove(self, breakpoint_id: str) -> Breakpoint:
-        """See BreakpointCalls.remove."""
+        """See `BreakpointCalls.remove`."""
         return cast(Breakpoint, self._wait(self._calls.remove(breakpoint_id)))
 
     def go_on(self, execution_id: str, **options: Any) -> Execution:
-        """See BreakpointCalls.go_on."""
+        """See `BreakpointCalls.go_on`."""
         return cast(Execution, self._wait(self._calls.go_on(execution_id, **options)))
 
 

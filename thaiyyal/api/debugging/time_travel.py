@@ -1,12 +1,12 @@
-"""An execution as it was at any event: `at`, `evaluate` and `origin` of a `Client` or a `SyncClient`.
+"""Time travel: the implementation and result types of `Client.at`, `evaluate` and `origin`.
 
     found = await client.evaluate(id, "node.discount.total < 0", first=True)
-    moment = await client.at(id, found.at)
+    snapshot = await client.at(id, found.at)
     for line in (await client.origin(id, "node.discount.total", at=found.at)).walk():
         print(line.value, line.text)
 
-An event is named by its `seq` in the history. `path` is a round of loops, the outermost first; without it the round of
-the event counts. All three only read, so they are repeated like any call.
+An event is identified by its `seq` in the history. `path` selects a loop iteration, outermost loop first, and defaults
+to the iteration of the event. These calls only read, so they are always safe to retry.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ Seq = int | Literal["last"]
 
 
 class EvaluationScope(TypedDict, total=False):
-    """Where an expression is evaluated: after the event `at` (the last), in the round `path`, as `step` sees it."""
+    """The scope in which an expression is evaluated.
+
+    It is the state after the event `at` (the last by default), in the loop iteration `path`, as `step` sees it.
+    """
 
     at: int | None
     path: Sequence[int] | None
@@ -32,7 +35,7 @@ class EvaluationScope(TypedDict, total=False):
 
 @dataclass(frozen=True, slots=True)
 class LoopIteration:
-    """A round of the loop `step` that has begun."""
+    """An iteration of the loop `step` that has started."""
 
     step: str
     path: tuple[int, ...]
@@ -41,8 +44,10 @@ class LoopIteration:
 
 @dataclass(frozen=True, slots=True)
 class ValueChange:
-    """The expression `name` gives another value than at the event before. `is_new`: it gave none; `is_gone`: it gives
-    none."""
+    """A change in the value of the expression `name` since the previous event.
+
+    `is_new` means that it had no value before, and `is_gone` that it has none now.
+    """
 
     name: str
     path: tuple[int, ...]
@@ -54,7 +59,7 @@ class ValueChange:
 
 @dataclass(frozen=True, slots=True)
 class StepValues:
-    """What a step got, by the expressions that give it; and what it gave, if it `has_result`, or its error."""
+    """A step's inputs keyed by expression (`got`), and its result (`gave`, if `has_result`) or `error`."""
 
     step: str
     path: tuple[int, ...]
@@ -62,15 +67,16 @@ class StepValues:
     gave: Any
     has_result: bool
     error: Mapping[str, Any] | None
-    edited: bool = False  # somebody has given its dead letter another input
+    edited: bool = False  # its input was edited for a redrive
 
 
 @dataclass(frozen=True, slots=True)
 class ExecutionSnapshot:
-    """An execution after the event `at`. `raw` is the object as the API sent it.
+    """The state of an execution after the event `at`.
 
-    Of the `events` of its history those up to `last_event` can be shown; `exact_until` is the first that is computed
-    otherwise than it happened. `execution` has the results of the round `path` too; `signals` are the unread ones.
+    The history has `events` events, of which those up to `last_event` can be shown. `exact_until` is the first event at
+    which the replay diverges from the history. `execution` includes the results of the loop iteration `path`. `signals`
+    holds the unread signals, and `raw` is the object as the API sent it.
     """
 
     execution: Execution
@@ -92,22 +98,25 @@ class ExecutionSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class Evaluation:
-    """What an expression gives at the event `at`. Of a search that has found nothing, `at` is None."""
+    """The value of an expression at the event `at`, which is None if a search found nothing."""
 
     at: int | None
     path: tuple[int, ...]
     value: Any
-    event: Event | None  # of a search
+    event: Event | None  # set by a search
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
 class ValueLineage:
-    """A value, what made it (`kind`, and `text` for people), and the `sources` that this has read.
+    """An entry in a lineage tree: a value, its producer, and the `sources` that the producer read.
 
-    `name` is an expression that gives it in `execution` at `event`, in the round `path`, as `step` sees it. `more`: its
-    sources are cut short, ask for its own origin; `again`: they stand at another line. Without `has_value` the value is
-    not known, or too big. `raw` is the line as the API sent it; of the first, the whole answer.
+    - `name`: an expression that yields the value in `execution` at `event`, in the iteration `path`, as `step` sees it.
+    - `kind`, `text`: the type of the producer, and a readable description.
+    - `has_value`: false if the value is unknown or too large.
+    - `more`: the sources are truncated. Request this value's own lineage to see them.
+    - `again`: the sources are listed under another entry.
+    - `raw`: the entry as the API sent it, or the whole response for the root.
     """
 
     name: str
@@ -120,22 +129,22 @@ class ValueLineage:
     path: tuple[int, ...]
     event: int
     sources: tuple[ValueLineage, ...]
-    read_as: str = ""  # what the line above calls it, if not `name`
-    via: tuple[str, ...] = ()  # steps that have only passed it on, the nearest first
-    came: int | None = None  # the event of a signal, or of an edit
+    read_as: str = ""  # the parent entry's name for it, if not `name`
+    via: tuple[str, ...] = ()  # steps that only passed it on, nearest first
+    came: int | None = None  # the event of the signal or edit that supplied it
     more: bool = False
     again: bool = False
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
     def walk(self) -> Iterator[ValueLineage]:
-        """This line and all below it, each before its sources."""
+        """Yield this entry and all of its descendants, each before its sources."""
         yield self
         for source in self.sources:
             yield from source.walk()
 
 
 class TimeTravelCalls:
-    """See the module's docstring, and the methods of Client."""
+    """Implements the time travel and debug bundle methods of `Client`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -143,7 +152,7 @@ class TimeTravelCalls:
     async def at(
         self, execution_id: str, seq: Seq, *, path: Sequence[int] | None, step: str | None
     ) -> ExecutionSnapshot:
-        """See Client.at."""
+        """See `Client.at`."""
         query = {} if path is None else {"path": ".".join(map(str, path))}
         if step is not None:
             query["step"] = step
@@ -153,20 +162,20 @@ class TimeTravelCalls:
     async def evaluate(
         self, execution_id: str, expression: str, where: EvaluationScope, *, first: bool
     ) -> Evaluation:
-        """See Client.evaluate."""
+        """See `Client.evaluate`."""
         body = _body(expression, **where) | ({"first": True} if first else {})
         return parse_evaluation(
             await self._connection.call("POST", _route(execution_id, "evaluate"), body=body)
         )
 
     async def origin(self, execution_id: str, expression: str, where: EvaluationScope) -> ValueLineage:
-        """See Client.origin."""
+        """See `Client.origin`."""
         body = _body(expression, **where)
         response = await self._connection.call("POST", _route(execution_id, "origin"), body=body)
         return replace(parse_lineage(response["origin"]), raw=response)
 
     async def bundle(self, execution_id: str, values: str | Iterable[str], *, logs: bool) -> bytes:
-        """See Client.bundle."""
+        """See `Client.bundle`."""
         names = values if isinstance(values, str) else ",".join(values)
         query = ({"values": names} if names else {}) | ({"logs": "1"} if logs else {})
         parts = self._connection.parts(_route(execution_id, "bundle"), query=query)
@@ -174,7 +183,7 @@ class TimeTravelCalls:
 
 
 def parse_snapshot(item: Mapping[str, Any]) -> ExecutionSnapshot:
-    """From the object that the API sent."""
+    """Build an `ExecutionSnapshot` from its JSON object."""
     values = item.get("step_values")
     return ExecutionSnapshot(
         execution=parse_execution(item),
@@ -198,13 +207,13 @@ def parse_snapshot(item: Mapping[str, Any]) -> ExecutionSnapshot:
 
 
 def parse_evaluation(item: Mapping[str, Any]) -> Evaluation:
-    """From the object that the API sent."""
+    """Build an `Evaluation` from its JSON object."""
     event = parse_event(item["event"]) if item.get("event") else None
     return Evaluation(item["at"], tuple(item.get("path") or ()), item.get("value"), event, item)
 
 
 def parse_lineage(item: Mapping[str, Any]) -> ValueLineage:
-    """From a line that the API sent."""
+    """Build a `ValueLineage` tree from its JSON object."""
     changed = {
         "value": None,
         "step": None,

@@ -1,7 +1,9 @@
-"""Drawings of the console's editor that are not saved yet: `client.drafts`.
+"""`client.drafts`: the unsaved workflows of the console's editor.
 
-for draft in await client.drafts.list():
-    workflow = (await client.drafts.get(draft.id)).workflow
+For example:
+
+    for draft in await client.drafts.list():
+        workflow = (await client.drafts.get(draft.id)).workflow
 """
 
 from __future__ import annotations
@@ -16,7 +18,11 @@ from thaiyyal._transport.connection import ClusterConnection
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """`workflow_id` and `version`: what it was begun from; None for a new workflow. `workflow`: None in lists."""
+    """A draft of a workflow.
+
+    `workflow_id` and `version` identify the version that it is based on, and are None for a new workflow. `workflow` is
+    None in lists.
+    """
 
     id: str
     by: str
@@ -30,44 +36,44 @@ class Draft:
 
 
 class DraftCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.drafts`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def list(self, *, workflow_id: str | None = None) -> tuple[Draft, ...]:
-        """One's own, the newest first; with `workflow_id` everybody's of that workflow."""
+        """List the caller's drafts, newest first. With `workflow_id`, list everyone's drafts of that workflow."""
         query = {} if workflow_id is None else {"workflow": workflow_id}
         return tuple(
             map(_parse_draft, (await self._connection.call("GET", "/v1/drafts", query=query))["drafts"])
         )
 
     async def get(self, draft_id: str) -> Draft:
-        """With what is drawn. `not_found` without one."""
+        """Return a draft with its workflow definition, or fail with `not_found`."""
         return _parse_draft(await self._connection.call("GET", _path(draft_id)))
 
     async def discard(self, draft_id: str) -> None:
-        """One of one's own. `not_found` without one."""
+        """Delete one of the caller's drafts, or fail with `not_found`."""
         await self._connection.call("DELETE", _path(draft_id))
 
 
 class SyncDrafts:
-    """`SyncClient.drafts`: the methods of `DraftCalls`, blocking."""
+    """The blocking version of `DraftCalls`, available as `SyncClient.drafts`."""
 
     def __init__(self, calls: DraftCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def list(self, *, workflow_id: str | None = None) -> tuple[Draft, ...]:
-        """See DraftCalls.list."""
+        """See `DraftCalls.list`."""
         return cast(tuple[Draft, ...], self._wait(self._calls.list(workflow_id=workflow_id)))
 
     def get(self, draft_id: str) -> Draft:
-        """See DraftCalls.get."""
+        """See `DraftCalls.get`."""
         return cast(Draft, self._wait(self._calls.get(draft_id)))
 
     def discard(self, draft_id: str) -> None:
-        """See DraftCalls.discard."""
+        """See `DraftCalls.discard`."""
         self._wait(self._calls.discard(draft_id))
 
 

@@ -1,11 +1,11 @@
-"""Steps of a workflow tried on real values: `client.trials`.
+"""`client.trials`: test runs of single steps or whole workflows.
 
-    trial = await client.trials.run(workflow, "price", execution=last.id)
-    assert trial.results["price"] == 119
+    test_run = await client.trials.run(workflow, "price", execution=last.id)
+    assert test_run.results["price"] == 119
 
-Values come from `inputs`, then from those that are pinned in the workflow (`_samples`), then from `execution`: an id,
-or several, of which the first that has a value counts. In a loop `item` is the number of the element, in nested ones a
-list.
+Values come from `inputs`, then from the sample data that is pinned in the workflow (`_samples`), and then from
+`execution`. That is one id, or a list in which the first execution that has the value wins. In a loop, `item` is the
+index of the element, or a list of indexes for nested loops.
 
     verdict = await client.trials.on_sample(workflow, {"results": {"read": [{"id": 7}]}, "expect": {"rows": 1}})
     assert verdict.passed, verdict.differences
@@ -28,7 +28,7 @@ _WAIT_SLICE_S: Final = 30.0
 
 
 class SampleDataSource(TypedDict, total=False):
-    """Where values come from."""
+    """The sources of the values that a test run uses."""
 
     execution: str | Sequence[str] | None
     item: int | Sequence[int] | None
@@ -37,8 +37,11 @@ class SampleDataSource(TypedDict, total=False):
 
 @dataclass(frozen=True, slots=True)
 class StepScope:
-    """What an expression of a step sees. `sources`: the steps that feed it; `missing`: those before it without a
-    value; `cut`: parts of long values are left out."""
+    """The values that the expressions of a step can read.
+
+    `sources` lists the steps that feed it, and `missing` the upstream steps that have no value. `cut` means that long
+    values were truncated.
+    """
 
     names: Mapping[str, Any]
     sources: tuple[str, ...]
@@ -48,7 +51,10 @@ class StepScope:
 
 @dataclass(frozen=True, slots=True)
 class ExpressionResult:
-    """A `value`, or an `error` with its `position` in the text. `missing`: a value lacks, and the text may be right."""
+    """The `value` of an expression, or an `error` with its `position` in the text.
+
+    `missing` means that a value was unavailable, so the expression itself may be correct.
+    """
 
     value: Any = None
     cut: bool = False
@@ -59,8 +65,11 @@ class ExpressionResult:
 
 @dataclass(frozen=True, slots=True)
 class TestRun:
-    """`results`: of the step, if it was reached, and of others that ran; `given`: steps that gave a value without
-    running; `took`: milliseconds."""
+    """The status and results of a test run.
+
+    `results` covers the tested step, if it was reached, and the other steps that ran. `given` lists the steps whose
+    value was supplied without running them. `took` has the durations in milliseconds.
+    """
 
     id: str
     step: str | None
@@ -74,9 +83,13 @@ class TestRun:
 
 @dataclass(frozen=True, slots=True)
 class SampleVerdict:
-    """Of a trial on a sample. `differences`: `{place, message, expected, found}`. `steps`: `{id, path, status, value,
-    error, attempts, ports, sampled, cut}`, for each round of a loop. `edges`: the places of those that were taken.
-    `unused`: steps with a result in the sample that were not reached."""
+    """The outcome of a test run on sample data.
+
+    - `differences`: `{place, message, expected, found}` for each unmet expectation.
+    - `steps`: `{id, path, status, value, error, attempts, ports, sampled, cut}` for each step and loop iteration.
+    - `edges`: the indexes of the edges that were taken.
+    - `unused`: the steps that the sample mocks but the run did not reach.
+    """
 
     id: str | None
     status: str
@@ -92,18 +105,18 @@ class SampleVerdict:
 
 
 def parse_verdict(answer: Mapping[str, Any]) -> SampleVerdict:
-    """As the API has it."""
+    """Build a `SampleVerdict` from its JSON object."""
     return SampleVerdict(**{each.name: answer[each.name] for each in fields(SampleVerdict)[:-1]}, raw=answer)
 
 
 class TestRunCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.trials`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def look(self, workflow: Payload, step: str, **source: Unpack[SampleDataSource]) -> StepScope:
-        """What the step sees. Nothing runs on a worker, and nothing is kept."""
+        """Return the values that a step can read. Nothing runs on a worker, and nothing is stored."""
         body = {"workflow": parse_payload(workflow), "step": step, **_without_none(source)}
         response = await self._connection.call("POST", "/v1/trials:look", body=body)
         return StepScope(
@@ -120,7 +133,7 @@ class TestRunCalls:
         field: str = "",
         **source: Unpack[SampleDataSource],
     ) -> ExpressionResult:
-        """What an expression, or a text with templates, gives in a field of the step."""
+        """Evaluate an expression, or a template string, as if it were in a field of the step."""
         body = {
             "workflow": parse_payload(workflow),
             "step": step,
@@ -147,9 +160,15 @@ class TestRunCalls:
         draft_of: str | None = None,
         **source: Unpack[SampleDataSource],
     ) -> Execution:
-        """Run the step; with `up_to` all that leads to it, too; with `to_end` the whole workflow, but for the results
-        of `execution` that still stand. `would_write` unless `send` has each step that would; `values_missing`.
-        `draft_of`: the steps have the rights of this workflow, if the caller may register it."""
+        """Start a test run of one step.
+
+        `up_to` also runs all upstream steps. `to_end` runs the whole workflow, and reuses the results of `execution`
+        that are still valid. `draft_of` gives the steps the permissions of that workflow, if the caller may register
+        it.
+
+        This fails with `would_write` unless `send` lists every step that would write, and with `values_missing` if a
+        required value is unavailable.
+        """
         key = idempotency_key or new_idempotency_key()
         source["inputs"] = await upload_large_fields(self._connection, source.get("inputs"))
         body = {
@@ -163,7 +182,7 @@ class TestRunCalls:
         return parse_execution(await self._connection.call("POST", "/v1/trials", body=body, key=key))
 
     async def get(self, trial_id: str, *, wait_s: float = 0.0) -> TestRun:
-        """As it is now; with `wait_s` at its end or at the end of the wait."""
+        """Return a test run. With `wait_s`, first wait up to that long for it to end."""
         query = {"wait_s": f"{min(wait_s, 300.0):.3f}"} if wait_s > 0 else {}
         path = f"/v1/trials/{quote(trial_id, safe='')}"
         response = await self._connection.call("GET", path, query=query, answer_s=wait_s)
@@ -171,7 +190,7 @@ class TestRunCalls:
         return TestRun(**found, given=tuple(response["given"]), raw=response)
 
     async def run(self, workflow: Payload, step: str | None = None, **options: Any) -> TestRun:
-        """`start`, and the trial at its end, whatever that is."""
+        """Start a test run, and return it once it has ended with any status."""
         started = await self.start(workflow, step, **options)
         while (test_run := await self.get(started.id, wait_s=_WAIT_SLICE_S)).status not in TERMINAL:
             pass
@@ -180,8 +199,10 @@ class TestRunCalls:
     async def on_sample(
         self, workflow: Payload, sample: Mapping[str, Any], *, idempotency_key: str | None = None
     ) -> SampleVerdict:
-        """Run the whole workflow with the sample's results for all steps that have an effect, so that nothing is sent;
-        and hold its end against what the sample expects."""
+        """Run a whole workflow on sample data, and compare the outcome with the sample's expectations.
+
+        The sample mocks every step that has an effect, so nothing is sent to external systems.
+        """
         key = idempotency_key or new_idempotency_key()
         body = {
             "workflow": parse_payload(workflow),
@@ -198,45 +219,45 @@ class TestRunCalls:
         return verdict
 
     async def verdict(self, trial_id: str, *, wait_s: float = 0.0) -> SampleVerdict:
-        """Of a trial on a sample. Before its end it has only its `status`."""
+        """Return the verdict of a test run on sample data. Until the run ends, only `status` is meaningful."""
         query = {"wait_s": f"{min(wait_s, 300.0):.3f}"} if wait_s > 0 else {}
         path = f"/v1/trials/{quote(trial_id, safe='')}/verdict"
         return parse_verdict(await self._connection.call("GET", path, query=query, answer_s=wait_s))
 
 
 class SyncTestRuns:
-    """`SyncClient.trials`: the methods of `TrialCalls`, blocking."""
+    """The blocking version of `TestRunCalls`, available as `SyncClient.trials`."""
 
     def __init__(self, calls: TestRunCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def look(self, workflow: Payload, step: str, **source: Unpack[SampleDataSource]) -> StepScope:
-        """See TrialCalls.look."""
+        """See `TestRunCalls.look`."""
         return cast(StepScope, self._wait(self._calls.look(workflow, step, **source)))
 
     def evaluate(self, workflow: Payload, step: str, text: str, **options: Any) -> ExpressionResult:
-        """See TrialCalls.evaluate."""
+        """See `TestRunCalls.evaluate`."""
         return cast(ExpressionResult, self._wait(self._calls.evaluate(workflow, step, text, **options)))
 
     def start(self, workflow: Payload, step: str | None = None, **options: Any) -> Execution:
-        """See TrialCalls.start."""
+        """See `TestRunCalls.start`."""
         return cast(Execution, self._wait(self._calls.start(workflow, step, **options)))
 
     def get(self, trial_id: str, *, wait_s: float = 0.0) -> TestRun:
-        """See TrialCalls.get."""
+        """See `TestRunCalls.get`."""
         return cast(TestRun, self._wait(self._calls.get(trial_id, wait_s=wait_s)))
 
     def run(self, workflow: Payload, step: str | None = None, **options: Any) -> TestRun:
-        """See TrialCalls.run."""
+        """See `TestRunCalls.run`."""
         return cast(TestRun, self._wait(self._calls.run(workflow, step, **options)))
 
     def on_sample(self, workflow: Payload, sample: Mapping[str, Any], **options: Any) -> SampleVerdict:
-        """See TrialCalls.on_sample."""
+        """See `TestRunCalls.on_sample`."""
         return cast(SampleVerdict, self._wait(self._calls.on_sample(workflow, sample, **options)))
 
     def verdict(self, trial_id: str, *, wait_s: float = 0.0) -> SampleVerdict:
-        """See TrialCalls.verdict."""
+        """See `TestRunCalls.verdict`."""
         return cast(SampleVerdict, self._wait(self._calls.verdict(trial_id, wait_s=wait_s)))
 
 

@@ -1,4 +1,4 @@
-"""`fork` of a `Client` or a `SyncClient`: what it takes, and what a dry run answers."""
+"""The implementation of `Client.fork`, with its options and its dry-run result."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from thaiyyal.models import Execution, parse_dataclass, parse_execution
 
 
 class ForkFrom(TypedDict, total=False):
-    """Where a fork begins, and with which definition."""
+    """The options that select a fork's starting point and workflow definition."""
 
     at: int | None
     path: Sequence[int]
@@ -24,7 +24,7 @@ class ForkFrom(TypedDict, total=False):
 
 
 class ForkOptions(ForkFrom, total=False):
-    """See Client.fork."""
+    """See `Client.fork`."""
 
     inputs: Mapping[str, Any] | None
     results: Mapping[str, Any] | None
@@ -34,10 +34,12 @@ class ForkOptions(ForkFrom, total=False):
 
 @dataclass(frozen=True, slots=True)
 class ForkPreviewStep:
-    """A step in the round `path`.
+    """A step in a fork preview, in the loop iteration `path`.
 
-    Of a kept one: `stale` names what it has read that is changed, `given` says that `results` has it. Of one that runs:
-    `certain` is false where a branch or a list decides that. Of a write: `event` is where the origin has sent it.
+    - For a reused step, `stale` names the changed values that it read, and `given` means that its result comes from
+      `results`.
+    - For a step that would run, `certain` is false if that depends on a branch or a list.
+    - For a write, `event` is the event at which the original execution sent it.
     """
 
     step: str
@@ -46,12 +48,15 @@ class ForkPreviewStep:
     given: bool = False
     certain: bool = True
     event: int | None = None
-    in_doubt: bool = False  # the write, or a write of the step's child, is in doubt in the origin
+    in_doubt: bool = False  # its write, or a write of its child, is in doubt in the original execution
 
 
 @dataclass(frozen=True, slots=True)
 class ForkPreview:
-    """What a fork would do; `lines` say it for people. The lists may be cut short, `counts` are whole."""
+    """The result of a fork's dry run.
+
+    `lines` is a readable summary. The lists may be truncated, but `counts` has the full totals.
+    """
 
     at: int | None
     kept: tuple[ForkPreviewStep, ...]
@@ -78,7 +83,7 @@ async def fork(
     reason: str = "",
     by: str = "",
 ) -> Execution | ForkPreview:
-    """What is not given is not sent: a node of an earlier release refuses fields that it does not know."""
+    """Fork an execution. Unset options are not sent, because older nodes reject unknown fields."""
     if (from_step is None) == (at is None):
         raise ValueError(
             "a fork begins either before a step or at an event: give one of `from_step` and `at`"

@@ -1,4 +1,4 @@
-"""Starts, one by one or many together: what a start may say, and a batch to its end."""
+"""Builds start requests, and sends batches of them."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from thaiyyal.api.workflows.names import VersionPin
 from thaiyyal.errors import ApiError
 from thaiyyal.models import Execution, parse_execution
 
-# The limit by which clients that wait are refused where work that nobody waits for is still taken.
+# The `limit` in an error if the cluster rejects starts that wait, but still accepts those that do not.
 WAITING_CLIENTS_LIMIT: Final = "clients_waiting_min"
-# A node takes as many in one request; a longer batch is several.
+# The most starts that a node accepts in one request. A longer batch is split.
 batch_starts_max: Final = 1000
 
 Payload = Mapping[str, Any] | str | bytes
@@ -25,7 +25,7 @@ Payload = Mapping[str, Any] | str | bytes
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Start:
-    """One start of a batch: what `Client.start` takes. The workflow may be given without its name."""
+    """One start in a batch, with the arguments of `Client.start`. Only `workflow` may be positional."""
 
     workflow: Payload | None = field(default=None, kw_only=False)
     workflow_id: str | None = None
@@ -37,12 +37,12 @@ class Start:
 
 
 def new_idempotency_key() -> str:
-    """A random key; two starts never share one."""
+    """Return a unique random idempotency key."""
     return f"py-{secrets.token_hex(16)}"
 
 
 def start_body(one: Start) -> dict[str, Any]:
-    """As the API takes it. Raises ValueError without a workflow, or with two."""
+    """Build the body of a start. Raises `ValueError` unless exactly one of `workflow` and `workflow_id` is set."""
     if (one.workflow is None) == (one.workflow_id is None):
         raise ValueError("give either a workflow (its payload) or a workflow_id (a registered one)")
     body: dict[str, Any] = {"idempotency_key": one.idempotency_key}
@@ -58,12 +58,12 @@ def start_body(one: Start) -> dict[str, Any]:
 
 
 def parse_payload(workflow: Payload) -> Any:
-    """Parsed, if it is a text."""
+    """Return a workflow definition as an object, parsing it if it is JSON text."""
     return json.loads(workflow) if isinstance(workflow, str | bytes) else workflow
 
 
 class StartBatch:
-    """Many starts that go down together. Each has a key, so what is sent again is not started again."""
+    """Sends many starts together. Each has an idempotency key, so resending it is safe."""
 
     def __init__(self, connection: ClusterConnection, starts: Iterable[Start | Payload]) -> None:
         self._connection = connection
@@ -74,8 +74,11 @@ class StartBatch:
     async def run(
         self, wait_s: float, wait: Callable[[str, float], Awaitable[Execution]], *, slice_s: float
     ) -> list[Execution | ApiError]:
-        """One answer per start. `wait` gives an execution at its end, or after so many seconds; a request waits no
-        longer than `slice_s`."""
+        """Send all starts, wait up to `wait_s` for the executions, and return one result for each.
+
+        `wait(id, seconds)` returns an execution when it ends or the time is up. A single request waits at most
+        `slice_s`.
+        """
         until = time.monotonic() + wait_s
         request_wait_s = min(wait_s, slice_s) if len(self._bodies) <= batch_starts_max else 0.0
         found: list[Execution | ApiError] = []
@@ -95,19 +98,19 @@ class StartBatch:
         return found
 
     async def _upload_large_inputs(self, body: dict[str, Any], uploaded: dict[int, Any]) -> dict[str, Any]:
-        """Its big files are sent ahead, each once."""
+        """Return the body with its large inputs replaced by references. Each file is uploaded only once."""
         if "inputs" not in body:
             return body
         return {**body, "inputs": await upload_large_fields(self._connection, body["inputs"], uploaded)}
 
     async def _start(self, bodies: Sequence[dict[str, Any]], wait_s: float) -> list[Execution | ApiError]:
-        """What a busy cluster refuses is sent again, as for single starts."""
+        """Send starts, and retry those that a busy cluster rejects."""
         results = await self._send(bodies, wait_s)
         budget = self._connection.patience()
         while busy := {position: result for position, result in enumerate(results) if _is_busy(result)}:
             refusals = [result for result in busy.values() if isinstance(result, ApiError)]
             if wait_s and any(refusal.limit == WAITING_CLIENTS_LIMIT for refusal in refusals):
-                wait_s = 0.0  # they are started all the same, and waited for then
+                wait_s = 0.0  # start them now, and wait for them afterwards
             elif not await budget.rest(max(refusal.retry_after_s or 0.0 for refusal in refusals)):
                 break
             again = await self._send([bodies[position] for position in busy], wait_s)

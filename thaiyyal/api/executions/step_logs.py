@@ -1,4 +1,4 @@
-"""Lines that steps print and log, as the client gives them."""
+"""The step log types that `Client.logs` and `Client.follow_logs` return."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 @dataclass(frozen=True, slots=True)
 class StepLine:
-    """One line. `stream` is `log` for what came through `ctx.log` or Python's `logging`, with its `fields`."""
+    """A line of a step's log. Lines from `ctx.log` or `logging` have the `stream` `log`, and `fields`."""
 
     id: str
     time: str
@@ -23,7 +23,7 @@ class StepLine:
 
 
 def parse_step_line(item: Mapping[str, Any]) -> StepLine:
-    """Of an answer; fields of a newer server are left out."""
+    """Build a `StepLine` from its JSON object, ignoring fields that a newer server adds."""
     known = {name: value for name, value in item.items() if name in StepLine.__dataclass_fields__}
     return StepLine(**{**known, "path": tuple(item.get("path", ()))})
 

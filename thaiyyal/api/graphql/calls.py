@@ -1,13 +1,13 @@
-"""GraphQL from Python: what is behind `client.graphql` and `client.subscribe`.
+"""The implementation of `client.graphql` and `client.subscribe`.
 
-    answer = await client.graphql("{ executions(first: 20, status: FAILED) { nodes { id } } }")
+    response = await client.graphql("{ executions(first: 20, status: FAILED) { nodes { id } } }")
     async for message in client.subscribe("subscription { changes { executions { id status } } }"):
         print(message.data["changes"])
 
-An answer of which something is there is returned, with the errors of the rest. One of which nothing is there is raised.
+A partial response is returned together with its errors. A response without any data raises its first error.
 
-A query is repeated as every read is, also when one of its root fields has failed for a reason that passes. Mutations
-are repeated when certainly none of them was carried out, or when all of them are of those that a key makes safe.
+A query is retried like any read, and also if a root field fails with a transient error. Mutations are retried only if
+none of them can have run, or if the idempotency key makes all of them safe to repeat.
 """
 
 from __future__ import annotations
@@ -47,18 +47,19 @@ IDEMPOTENT_MUTATIONS: Final = frozenset(
         "addBreakpoint",
     }
 )
-"""Mutations that do nothing more when they come again under the same key."""
+"""Mutations that have no further effect if they are resent with the same idempotency key."""
 key_chars_max: Final = 198
-"""A node takes 200, and adds `/0` to `/9`."""
+"""The longest idempotency key. A node allows 200 characters, including the `/0` to `/9` that it appends."""
 _TRANSIENT_CODES: Final = NO_EFFECT_CODES | {"outcome_unknown"}
 
 
 @dataclass(frozen=True, slots=True)
 class GraphQLAnswer:
-    """An answer, or a message of a subscription. A field of `data` that has failed is None, and is in `errors`.
+    """A GraphQL response or subscription message.
 
-    `cost` is what the document counts towards the node's limit. `cursor`, of a message, is the `after` that goes on
-    behind it. `raw` is the JSON as it came."""
+    A failed field is None in `data`, and has an entry in `errors`. `cost` counts towards the node's cost limit. Pass a
+    message's `cursor` as `after` to resume after it. `raw` is the JSON as received.
+    """
 
     data: Mapping[str, Any]
     errors: tuple[GraphQLError, ...] = ()
@@ -67,17 +68,18 @@ class GraphQLAnswer:
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     def whole(self) -> Mapping[str, Any]:
-        """`data`, for whoever has no use for a part: raises the first error, if there is one."""
+        """Return `data` if it is complete, or raise the first error."""
         if self.errors:
             raise self.errors[0]
         return self.data
 
 
 class GraphQLError(ApiError):
-    """One error of an answer, with the `code` and `what_to_do` of the HTTP API; `status` is that of the answer, 200.
+    """An error in a GraphQL response, with the same `code` and `what_to_do` as in the HTTP API.
 
-    `path` leads to the field that has failed, and is empty where the document was refused. `locations` are (line,
-    column) in the document. `answer` is all of the answer, with its other errors."""
+    `status` is always 200. `path` leads to the failed field, and is empty if the document was rejected. `locations`
+    holds `(line, column)` pairs in the document. `answer` is the full response, including its other errors.
+    """
 
     answer: GraphQLAnswer
 
@@ -90,7 +92,7 @@ class GraphQLError(ApiError):
 
 
 class MutationWaits(GraphQLError, WaitsForAgreement):
-    """The error of a mutation that others have to agree to; `except WaitsForAgreement` takes it as of any call."""
+    """The error of a mutation that needs approval. `except WaitsForAgreement` catches it too."""
 
     def __init__(self, error: Mapping[str, Any]) -> None:
         WaitsForAgreement.__init__(self, error["extensions"])
@@ -98,7 +100,7 @@ class MutationWaits(GraphQLError, WaitsForAgreement):
 
 
 class GraphQLCalls:
-    """See the module's docstring, and Client.graphql and Client.subscribe for the arguments."""
+    """Sends GraphQL documents. See `Client.graphql` and `Client.subscribe` for the arguments."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -112,7 +114,7 @@ class GraphQLCalls:
         operation: str | None,
         key: str | None,
     ) -> GraphQLAnswer:
-        """A query, or mutations."""
+        """Run a query or mutation."""
         document_fields = _document_fields(document, document_id, operation)
         if key is not None:
             check_key(key)
@@ -138,7 +140,7 @@ class GraphQLCalls:
                 repeatable=is_repeatable,
                 passing=lambda raw: _find_transient_failure(_parse_response(raw), parsed),
             )
-        except GraphQLError as error:  # it has not passed
+        except GraphQLError as error:  # the transient error persisted
             return _raise_if_empty(error.answer)
         return _raise_if_empty(_parse_response(raw))
 
@@ -151,9 +153,10 @@ class GraphQLCalls:
         operation: str | None,
         after: str | None,
     ) -> AsyncGenerator[GraphQLAnswer]:
-        """The messages of a subscription, from one node after the other."""
+        """Stream the messages of a subscription, and reconnect to another node if the stream breaks."""
         document_fields = _document_fields(document, document_id, operation)
-        # A mutation would be carried out again with each stream. Where only the node knows the text, GET rules it out.
+        # A mutation would run again on every reconnect. For a trusted document, whose text is unknown here, GET
+        # prevents that.
         query: dict[str, str] = {}
         body: dict[str, Any] | None = None
         if document is None:
@@ -182,10 +185,11 @@ class GraphQLCalls:
             await self._connection.pause(failures.in_a_row)
 
     async def _is_query(self, document_fields: Mapping[str, str]) -> bool:
-        """Of a trusted document, whose text the caller may not be allowed to see: a node runs nothing else for a GET.
+        """Return whether a trusted document is a query, by sending it with GET, which runs only queries.
 
-        The variables are left out, since those of a mutation may be secrets and addresses get into logs. A node
-        refuses a mutation before it looks at them."""
+        The caller may not be allowed to read the text. The variables are omitted, because those of a mutation may be
+        secret and URLs are logged. A node rejects a mutation before it checks the variables.
+        """
         try:
             response = _parse_response(await self._connection.call("GET", PATH, query=document_fields))
         except ClientError:
@@ -194,7 +198,7 @@ class GraphQLCalls:
 
 
 def check_key(key: str) -> None:
-    """Raises ValueError for an idempotency key that a header cannot carry."""
+    """Raise `ValueError` if an idempotency key cannot be sent in a header."""
     if len(key) > key_chars_max or not HEADER_SAFE_KEY.fullmatch(key):
         raise ValueError(
             f"the key of a document has 1 to {key_chars_max} ASCII characters, without spaces and double quotes"
@@ -228,7 +232,7 @@ def _parse_error(error: Mapping[str, Any]) -> GraphQLError:
 
 
 def _is_empty(response: GraphQLAnswer) -> bool:
-    """The document was refused, or each of its root fields has failed."""
+    """Return whether the document was rejected or all of its root fields failed."""
     failed = {error.path[0] for error in response.errors if error.path}
     return bool(response.errors) and all(
         value is None and name in failed for name, value in response.data.items()
@@ -242,7 +246,7 @@ def _raise_if_empty(response: GraphQLAnswer) -> GraphQLAnswer:
 
 
 def _parse_message(raw: Any) -> GraphQLAnswer:
-    """Raises one of aiohttp's errors where the node has nothing to tell for the moment: another one is asked."""
+    """Parse a subscription message. If it has only transient errors, raise an aiohttp error to change nodes."""
     message = _parse_response(raw)
     if _is_empty(message) and all(error.code in _TRANSIENT_CODES for error in message.errors):
         raise aiohttp.ClientConnectionError(str(message.errors[0]))
@@ -250,7 +254,10 @@ def _parse_message(raw: Any) -> GraphQLAnswer:
 
 
 def _find_transient_failure(response: GraphQLAnswer, parsed: Operation | None) -> TransientFailure | None:
-    """The error for which the document may be sent again. One below a root field is none: its mutation was done."""
+    """Return the transient error that justifies resending the document, if there is one.
+
+    An error below a root field does not count, because that field's mutation has already run.
+    """
     transient = [
         error for error in response.errors if error.code in _TRANSIENT_CODES and len(error.path) <= 1
     ]
@@ -258,6 +265,6 @@ def _find_transient_failure(response: GraphQLAnswer, parsed: Operation | None) -
         return None
     has_all_failed = _is_empty(response) and len(transient) == len(response.errors)
     if parsed is not None and parsed.kind == "mutation" and not has_all_failed:
-        return None  # it would be done after those that stand behind it
+        return None  # a retry would run it after the mutations that follow it
     definite = has_all_failed and all(error.code in NO_EFFECT_CODES for error in transient)
     return TransientFailure(max(transient, key=lambda error: error.retry_after_s or 0.0), definite)

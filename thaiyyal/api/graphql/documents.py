@@ -1,4 +1,4 @@
-"""What a client has to know of a GraphQL document before it sends it. Whether it is right is for the node to say."""
+"""A minimal GraphQL scanner for the facts that the client needs. Validation is left to the node."""
 
 from __future__ import annotations
 
@@ -19,7 +19,11 @@ _wait_s_max: Final = 300.0
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """`kind`: query, mutation or subscription. `tokens`: from its first word to its last brace, without strings."""
+    """One operation of a document.
+
+    `kind` is `query`, `mutation` or `subscription`. `tokens` runs from its first word to its last brace, and excludes
+    strings.
+    """
 
     kind: str
     name: str | None
@@ -27,7 +31,7 @@ class Operation:
 
     @property
     def root_fields(self) -> tuple[str, ...]:
-        """By their names in the schema; `...` where a fragment stands for some."""
+        """The schema names of the root fields, with `...` for a fragment spread."""
         roots = [
             token
             for token, enclosing in _with_enclosing_brackets(self.tokens)
@@ -45,7 +49,7 @@ class Operation:
         return frozenset(re.findall(r"\$ (\w+) : (?:String|ID) ", " ".join(self.tokens)))
 
     def waits_s(self, variables: Mapping[str, Any]) -> float:
-        """How long its fields may wait in all, by their arguments `waitS`."""
+        """Return the total time that the fields may wait, according to their `waitS` arguments."""
         text = " ".join(self.tokens)
         defaults = dict(re.findall(r"\$ (\w+) : \w+ (?:! )?= (\S+)", text))
         return sum(
@@ -55,13 +59,13 @@ class Operation:
 
 
 def find_operation(document: str, name: str | None = None) -> Operation | None:
-    """The one that a node would run: that of this name, or the only one. None where there is no such one."""
+    """Return the operation that a node would run: the one called `name`, or the only one. Otherwise, None."""
     found = [operation for operation in _operations(document) if name in (None, operation.name)]
     return found[0] if len(found) == 1 else None
 
 
 def clamp_wait_s(value: Any) -> float:
-    """What a node makes of a `waitS`; 0 for what it refuses."""
+    """Return the time that a node would wait for this `waitS` value, or 0 if it is invalid."""
     try:
         return min(max(0.0, float(value)), _wait_s_max)
     except (TypeError, ValueError, OverflowError):
@@ -80,7 +84,7 @@ def _operations(document: str) -> Iterator[Operation]:
 
 
 def _with_enclosing_brackets(tokens: tuple[str, ...]) -> Iterator[tuple[str, str]]:
-    """Each token with the outermost two brackets that are open around it; a bracket is outside of itself."""
+    """Yield each token with the two outermost brackets that enclose it. A bracket does not enclose itself."""
     opened: list[str] = []
     for token in tokens:
         if token in (")", "]", "}"):

@@ -1,7 +1,9 @@
-"""How steps and triggers reach databases, queues and services: `client.connections`.
+"""`client.connections`: manages the connections to databases, queues and services.
 
-await client.connections.set("shop", {"host": "db.example.com", "password": password}, type="postgres")
-assert (await client.connections.test("shop")).ok
+Steps and triggers refer to a connection by name.
+
+    await client.connections.set("shop", {"host": "db.example.com", "password": password}, type="postgres")
+    assert (await client.connections.test("shop")).ok
 """
 
 from __future__ import annotations
@@ -20,7 +22,11 @@ _TEST_TIMEOUT_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class StoredConnection:
-    """`secrets`: names of the secret fields that are set. `source`: "file" for a named client of some node."""
+    """A configured connection.
+
+    `secrets` names the secret fields that are set. `source` is `file` if the connection comes from a node's
+    configuration file.
+    """
 
     name: str
     type: str
@@ -36,7 +42,7 @@ class StoredConnection:
 
 @dataclass(frozen=True, slots=True)
 class ConnectionType:
-    """`schema`: of its fields. `package`: None for `http`."""
+    """A type of connection. `schema` describes its fields, and `package` is None for the built-in `http`."""
 
     name: str
     package: str | None
@@ -47,7 +53,10 @@ class ConnectionType:
 
 @dataclass(frozen=True, slots=True)
 class NodeTestResult:
-    """`field`: to be corrected. `allow`: what an admin would have to."""
+    """The result of a connection test on one node.
+
+    `field` names the field to correct, and `allow` is the destination that an admin would have to allow.
+    """
 
     node: str
     ok: bool
@@ -60,27 +69,27 @@ class NodeTestResult:
 
 @dataclass(frozen=True, slots=True)
 class ConnectionTest:
-    """`ok`: on every node that runs steps, and there is one."""
+    """The result of a connection test. `ok` requires at least one worker, and success on all of them."""
 
     ok: bool
     nodes: tuple[NodeTestResult, ...]
 
 
 class ConnectionCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.connections`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._call = connection.call
 
     async def types(self) -> tuple[ConnectionType, ...]:
-        """`http`, and those of the cluster's packages."""
+        """List the connection types: `http`, and those that installed packages provide."""
         return tuple(
             _parse_dataclass(ConnectionType, each)
             for each in (await self._call("GET", "/v1/connection-types"))["items"]
         )
 
     async def list(self, *, type: str | None = None) -> tuple[StoredConnection, ...]:
-        """All of the tenant, by name."""
+        """List the tenant's connections, sorted by name."""
         found: tuple[StoredConnection, ...] = ()
         query = {"limit": "500"} | ({"type": type} if type else {})
         while True:
@@ -91,13 +100,16 @@ class ConnectionCalls:
             query["cursor"] = page["cursor"]
 
     async def get(self, name: str) -> StoredConnection:
-        """`not_found` without one."""
+        """Return a connection, or fail with `not_found`."""
         return _parse_dataclass(StoredConnection, await self._call("GET", _path(name)))
 
     async def set(
         self, name: str, fields: Mapping[str, Any], *, type: str | None = None, only_new: bool = False
     ) -> StoredConnection:
-        """A new one needs its `type`. Fields that are left out stay, and None takes one away."""
+        """Create or update a connection.
+
+        A new connection needs a `type`. Omitted fields are unchanged, and None removes a field.
+        """
         body = {"type": type, "fields": dict(fields), "only_new": only_new}
         return _parse_dataclass(
             StoredConnection, await self._call("PUT", _path(name), body=body, repeatable=not only_new)
@@ -106,7 +118,7 @@ class ConnectionCalls:
     async def test(
         self, name: str, fields: Mapping[str, Any] | None = None, *, type: str | None = None
     ) -> ConnectionTest:
-        """From each node. With `fields` as it would be after `set`; nothing is kept."""
+        """Test a connection from every worker. Pass `fields` to test changes without saving them."""
         body = {"type": type, "fields": dict(fields or {})}
         found = await self._call("POST", f"{_path(name)}/test", body=body, answer_s=_TEST_TIMEOUT_S)
         return ConnectionTest(
@@ -114,19 +126,19 @@ class ConnectionCalls:
         )
 
     async def allow(self, name: str, *places: str, remove: Sequence[str] = ()) -> StoredConnection:
-        """Let it reach each private `HOST:PORT` or folder, and those of `remove` no longer."""
+        """Allow a connection to reach private `HOST:PORT` addresses or folders, and disallow those in `remove`."""
         body = {"add": [*places], "remove": [*remove]}
         return _parse_dataclass(
             StoredConnection, await self._call("POST", f"{_path(name)}/allowed", body=body)
         )
 
     async def remove(self, name: str, *, force: bool = False) -> None:
-        """`conflict` while a workflow or schedule uses it, unless by `force`."""
+        """Delete a connection. Without `force`, this fails with `conflict` while a workflow or schedule uses it."""
         await self._call("DELETE", _path(name), query={"force": "true"} if force else {})
 
 
 class SyncConnections:
-    """`SyncClient.connections`: the methods of `ConnectionCalls`, blocking."""
+    """The blocking version of `ConnectionCalls`, available as `SyncClient.connections`."""
 
     def __init__(self, calls: ConnectionCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
@@ -136,35 +148,35 @@ class SyncConnections:
         return cast(T, self._run_blocking(work))
 
     def types(self) -> tuple[ConnectionType, ...]:
-        """See ConnectionCalls.types."""
+        """See `ConnectionCalls.types`."""
         return self._wait(self._calls.types())
 
     def list(self, *, type: str | None = None) -> tuple[StoredConnection, ...]:
-        """See ConnectionCalls.list."""
+        """See `ConnectionCalls.list`."""
         return self._wait(self._calls.list(type=type))
 
     def get(self, name: str) -> StoredConnection:
-        """See ConnectionCalls.get."""
+        """See `ConnectionCalls.get`."""
         return self._wait(self._calls.get(name))
 
     def set(
         self, name: str, fields: Mapping[str, Any], *, type: str | None = None, only_new: bool = False
     ) -> StoredConnection:
-        """See ConnectionCalls.set."""
+        """See `ConnectionCalls.set`."""
         return self._wait(self._calls.set(name, fields, type=type, only_new=only_new))
 
     def test(
         self, name: str, fields: Mapping[str, Any] | None = None, *, type: str | None = None
     ) -> ConnectionTest:
-        """See ConnectionCalls.test."""
+        """See `ConnectionCalls.test`."""
         return self._wait(self._calls.test(name, fields, type=type))
 
     def allow(self, name: str, *places: str, remove: Sequence[str] = ()) -> StoredConnection:
-        """See ConnectionCalls.allow."""
+        """See `ConnectionCalls.allow`."""
         return self._wait(self._calls.allow(name, *places, remove=remove))
 
     def remove(self, name: str, *, force: bool = False) -> None:
-        """See ConnectionCalls.remove."""
+        """See `ConnectionCalls.remove`."""
         self._wait(self._calls.remove(name, force=force))
 
 

@@ -1,9 +1,9 @@
-"""Step packages of the cluster: `client.packages`.
+"""`client.packages`: manages the step packages of the cluster.
 
-package = await client.packages.add(Path("wheels").glob("*.whl"))    # its own, and those of its libraries
-print(package.pin, package.steps, package.lacking)
+    package = await client.packages.add(Path("wheels").glob("*.whl"))  # including its dependencies
+    print(package.pin, package.steps, package.lacking)
 
-Finding the libraries on an index is the work of the command, `thaiyyal-node packages add`.
+The client does not resolve dependencies from an index. Use `thaiyyal-node packages add` for that.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from urllib.parse import quote
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.files import File
 
-_RESPONSE_TIMEOUT_S: Final = 900.0  # a node unpacks and tries a package before it answers
+_RESPONSE_TIMEOUT_S: Final = 900.0  # a node unpacks and tests a package before it responds
 
 Wheels = Iterable[Path | str] | Mapping[Path, Sequence[str]]
-"""Files; or each with the names of the machines that it was resolved for."""
+"""Wheel paths, or a mapping from each path to the names of the platforms that it was resolved for."""
 
 
 @dataclass(frozen=True, slots=True)
 class PackageOnNode:
-    """`state`: ready, unpacking, lacking (`reason` says why), down."""
+    """The `state` of a package on one node: `ready`, `unpacking`, `lacking` (see `reason`) or `down`."""
 
     node: str
     state: str
@@ -37,7 +37,7 @@ class PackageOnNode:
 
 @dataclass(frozen=True, slots=True)
 class Package:
-    """One version; `pin` is `name==version`. Lists leave out what follows `nodes`."""
+    """One version of a package. `pin` is `name==version`. The fields after `nodes` are not set in lists."""
 
     pin: str
     name: str
@@ -60,12 +60,12 @@ class Package:
 
     @property
     def lacking(self) -> dict[str, str]:
-        """The nodes that are up and do not have it, each with why."""
+        """The nodes that are up but do not have the package, each with the reason."""
         return {each.node: each.reason for each in self.nodes if each.state in ("unpacking", "lacking")}
 
 
 class PackageCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.packages`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -73,8 +73,11 @@ class PackageCalls:
     async def add(
         self, wheels: Wheels, *, name: str | None = None, partial: bool = False, wait_s: float = 300.0
     ) -> Package:
-        """Returns when no node unpacks it any more, or after `wait_s` of that. `name`: where several wheels have
-        steps. `partial`: also if some members have no build. Raises OSError, too."""
+        """Upload and install a package, and wait up to `wait_s` for the nodes to unpack it.
+
+        `name` selects the package if several wheels define steps. `partial` accepts it even if some nodes have no
+        compatible build. An unreadable wheel raises `OSError`.
+        """
         uploaded = []
         for wheel in wheels:
             content = File(await asyncio.to_thread(Path(wheel).read_bytes), "application/zip")
@@ -93,26 +96,29 @@ class PackageCalls:
         return package
 
     async def list(self) -> tuple[Package, ...]:
-        """In order of names, the newest version first."""
+        """List the packages by name, newest version first."""
         return tuple(map(_parse_package, (await self._connection.call("GET", "/v1/packages"))["packages"]))
 
     async def get(self, name: str) -> Package:
-        """By its pin, or the newest version of a name. `not_found` without one."""
+        """Return a package by its pin, or the newest version of a name. An unknown one fails with `not_found`."""
         return _parse_package(await self._connection.call("GET", _path(name)))
 
     async def remove(self, name: str, *, drop_versions: bool = False) -> None:
-        """By its pin, or the only version of a name. `conflict` while something needs it. `drop_versions`: the old
-        versions of workflows that have it go too."""
+        """Remove a package by its pin, or by name if it has only one version.
+
+        This fails with `conflict` while the package is in use. `drop_versions` also deletes the old workflow versions
+        that use it.
+        """
         path = _path(name) + ("?drop_versions=1" if drop_versions else "")
         await self._connection.call("DELETE", path, repeatable=False)
 
     async def machines(self) -> Mapping[str, Any]:
-        """The Pythons and processors among the members, as `GET /v1/machines` has them."""
+        """Return the Python versions and CPU architectures of the nodes, as `GET /v1/machines` does."""
         return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/machines", answer_s=30.0))
 
 
 class SyncPackages:
-    """`SyncClient.packages`: the methods of `PackageCalls`, blocking."""
+    """The blocking version of `PackageCalls`, available as `SyncClient.packages`."""
 
     def __init__(self, calls: PackageCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
@@ -121,23 +127,23 @@ class SyncPackages:
     def add(
         self, wheels: Wheels, *, name: str | None = None, partial: bool = False, wait_s: float = 300.0
     ) -> Package:
-        """See PackageCalls.add."""
+        """See `PackageCalls.add`."""
         return cast(Package, self._wait(self._calls.add(wheels, name=name, partial=partial, wait_s=wait_s)))
 
     def list(self) -> tuple[Package, ...]:
-        """See PackageCalls.list."""
+        """See `PackageCalls.list`."""
         return cast(tuple[Package, ...], self._wait(self._calls.list()))
 
     def get(self, name: str) -> Package:
-        """See PackageCalls.get."""
+        """See `PackageCalls.get`."""
         return cast(Package, self._wait(self._calls.get(name)))
 
     def remove(self, name: str, *, drop_versions: bool = False) -> None:
-        """See PackageCalls.remove."""
+        """See `PackageCalls.remove`."""
         self._wait(self._calls.remove(name, drop_versions=drop_versions))
 
     def machines(self) -> Mapping[str, Any]:
-        """See PackageCalls.machines."""
+        """See `PackageCalls.machines`."""
         return cast(Mapping[str, Any], self._wait(self._calls.machines()))
 
 

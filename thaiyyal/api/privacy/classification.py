@@ -1,7 +1,9 @@
-"""Which values of a workflow are about people, and where they go: `client.marks`.
+"""`client.marks`: classifies the personal data of a workflow, and shows where it flows.
 
-await client.marks.put("order", subjects=["context.email"], inputs={"iban": "payment"})
-hosts = (await client.marks.way("order")).hosts
+For example:
+
+    await client.marks.put("order", subjects=["context.email"], inputs={"iban": "payment"})
+    hosts = (await client.marks.way("order")).hosts
 """
 
 from __future__ import annotations
@@ -21,7 +23,10 @@ _SAMPLE_IDS_MAX = 20
 
 @dataclass(frozen=True, slots=True)
 class Classification:
-    """What is kept beside a workflow: classes by input and by step. `warnings`: what the marks do not do."""
+    """The data classes of a workflow's inputs and steps, stored separately from its definition.
+
+    `warnings` describes what the classification does not cover.
+    """
 
     workflow: str
     subjects: Sequence[str]
@@ -32,8 +37,11 @@ class Classification:
 
 @dataclass(frozen=True, slots=True)
 class DataFlowStep:
-    """`classes`: of its result; `seen`: of all that it gets to see; `brings`: what comes in with it; `subjects`: of
-    the items of a loop."""
+    """The data classes that pass through one step.
+
+    `classes` covers its result, `seen` covers everything that it receives, and `brings` covers the data that it
+    introduces. `subjects` identifies the data subjects of a loop's items.
+    """
 
     id: str
     type: str
@@ -46,7 +54,10 @@ class DataFlowStep:
 
 @dataclass(frozen=True, slots=True)
 class DataFlowExit:
-    """Where classes leave a workflow. `kind`: http, client, python, sub_workflow or cache; `to` may be `computed`."""
+    """A point at which classified data leaves a workflow.
+
+    `kind` is `http`, `client`, `python`, `sub_workflow` or `cache`. The destination `to` may be `computed`.
+    """
 
     step: str
     kind: str
@@ -56,7 +67,11 @@ class DataFlowExit:
 
 @dataclass(frozen=True, slots=True)
 class DataFlow:
-    """`classes` and `hosts` count sub-workflows in. `sub_workflows`: by step, None where it cannot be followed."""
+    """The flow of classified data through a workflow.
+
+    `classes` and `hosts` include sub-workflows. `sub_workflows` is keyed by step, with None for a sub-workflow that
+    cannot be traced.
+    """
 
     workflow: str
     version: int
@@ -73,9 +88,14 @@ class DataFlow:
 
 @dataclass(frozen=True, slots=True)
 class ReencryptionResult:
-    """Counts of executions; `…_ids` and `failures` name the first ones. Of those `sealed`, `past_time` have a class
-    that has had its time, and `without_subject` name somebody who cannot be told. `later`: they, or those that started
-    them, have not ended. `payloads_staying`: old big values that others need."""
+    """The number of executions with each re-encryption outcome. `…_ids` and `failures` list the first few.
+
+    - `sealed`: were encrypted.
+    - `past_time`: were encrypted, and have a data class whose retention time has passed.
+    - `without_subject`: were encrypted, but their data subject could not be determined.
+    - `later`: have not ended, or were started by an execution that has not ended.
+    - `payloads_staying`: counts the old large values that remain because they are used elsewhere.
+    """
 
     sealed: int = 0
     unchanged: int = 0
@@ -90,7 +110,7 @@ class ReencryptionResult:
 
 
 class ClassificationCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.marks`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -103,7 +123,7 @@ class ClassificationCalls:
         inputs: DataClassesByName | None = None,
         steps: DataClassesByName | None = None,
     ) -> Classification:
-        """In the place of those kept before. They count for executions that start afterwards."""
+        """Replace a workflow's stored classification. It applies to executions that start afterwards."""
         listed = [subjects] if isinstance(subjects, str) else list(subjects)
         body = {"subjects": listed, "inputs": dict(inputs or {}), "steps": dict(steps or {})}
         return _parse_dataclass(
@@ -111,15 +131,15 @@ class ClassificationCalls:
         )
 
     async def get(self, workflow: str) -> Classification:
-        """`not_found` where none are kept."""
+        """Return a workflow's stored classification, or fail with `not_found`."""
         return _parse_dataclass(Classification, await self._connection.call("GET", _path(workflow)))
 
     async def remove(self, workflow: str) -> None:
-        """What is sealed stays so. `not_found` where none are kept."""
+        """Remove a workflow's stored classification, or fail with `not_found`. Encrypted data stays encrypted."""
         await self._connection.call("DELETE", _path(workflow))
 
     async def way(self, workflow: str, *, version: VersionPin = None) -> DataFlow:
-        """Of a registered workflow, by its own marks and the kept ones."""
+        """Return the data flow of a registered workflow, using both its inline and its stored classification."""
         query = {} if version is None else {"version": str(version)}
         return _parse_data_flow(
             await self._connection.call("GET", f"/v1/workflows/{quote(workflow, safe='')}/data", query=query)
@@ -132,8 +152,11 @@ class ClassificationCalls:
         dry_run: bool = False,
         on_page: Callable[[ReencryptionResult], None] | None = None,
     ) -> ReencryptionResult:
-        """Seal the ended executions that lack today's marks; `on_page` is told the counts so far. It may be repeated.
-        Their old values and log lines leave the disks with `client.erasure.scrub()`."""
+        """Re-encrypt the finished executions that lack the current classification. This is safe to repeat.
+
+        `on_page` receives the counts so far. Call `client.erasure.scrub()` afterwards to remove the old values and log
+        lines from the disks.
+        """
         total, body = ReencryptionResult(), {"dry_run": dry_run, "cursor": None}
         while True:
             page = await self._connection.call("POST", f"{_path(workflow)}/reseal", body=body, answer_s=120.0)
@@ -151,7 +174,7 @@ class ClassificationCalls:
 
 
 class SyncClassification:
-    """`SyncClient.marks`: the methods of `MarkCalls`, blocking."""
+    """The blocking version of `ClassificationCalls`, available as `SyncClient.marks`."""
 
     def __init__(self, calls: ClassificationCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
@@ -165,22 +188,22 @@ class SyncClassification:
         inputs: DataClassesByName | None = None,
         steps: DataClassesByName | None = None,
     ) -> Classification:
-        """See MarkCalls.put."""
+        """See `ClassificationCalls.put`."""
         return cast(
             Classification,
             self._wait(self._calls.put(workflow, subjects=subjects, inputs=inputs, steps=steps)),
         )
 
     def get(self, workflow: str) -> Classification:
-        """See MarkCalls.get."""
+        """See `ClassificationCalls.get`."""
         return cast(Classification, self._wait(self._calls.get(workflow)))
 
     def remove(self, workflow: str) -> None:
-        """See MarkCalls.remove."""
+        """See `ClassificationCalls.remove`."""
         self._wait(self._calls.remove(workflow))
 
     def way(self, workflow: str, *, version: VersionPin = None) -> DataFlow:
-        """See MarkCalls.way."""
+        """See `ClassificationCalls.way`."""
         return cast(DataFlow, self._wait(self._calls.way(workflow, version=version)))
 
     def reseal(
@@ -190,7 +213,7 @@ class SyncClassification:
         dry_run: bool = False,
         on_page: Callable[[ReencryptionResult], None] | None = None,
     ) -> ReencryptionResult:
-        """See MarkCalls.reseal."""
+        """See `ClassificationCalls.reseal`."""
         return cast(
             ReencryptionResult, self._wait(self._calls.reseal(workflow, dry_run=dry_run, on_page=on_page))
         )
@@ -207,7 +230,7 @@ def _path(workflow: str) -> str:
 
 
 def _parse_dataclass(kind: type[T], response: Mapping[str, Any]) -> T:
-    """A newer node may tell more."""
+    """Build a dataclass from a JSON object, ignoring fields that a newer node adds."""
     return kind(**{each.name: response[each.name] for each in fields(cast(Any, kind))})
 
 

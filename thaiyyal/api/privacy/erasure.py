@@ -1,7 +1,9 @@
-"""How long marked data is kept: classes, holds and erasures, `client.erasure`.
+"""`client.erasure`: data classes, retention, legal holds and the erasure of personal data.
 
-asked = await client.erasure.erase("ann@example.org", why="request of 3 March", now=True)
-receipt = (await client.erasure.wait(asked.id, timeout_s=60)).receipt
+For example:
+
+    erasure = await client.erasure.erase("ann@example.org", why="request of 3 March", now=True)
+    receipt = (await client.erasure.wait(erasure.id, timeout_s=60)).receipt
 """
 
 from __future__ import annotations
@@ -20,12 +22,16 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _SCAN_TIMEOUT_S: Final = 120.0
-"""For an answer that millions of rows are read for."""
+"""The extra response time for requests that may scan millions of rows."""
 
 
 @dataclass(frozen=True, slots=True)
 class DataClass:
-    """`keep_s`: after the end of an execution; None: as long as the history. `may_read`: the caller sees its values."""
+    """A data class and its retention rule.
+
+    `keep_s` is the retention time after an execution ends. None retains the data as long as the history. `may_read`
+    says whether the caller may see values of this class.
+    """
 
     name: str
     about: str
@@ -37,7 +43,7 @@ class DataClass:
 
 @dataclass(frozen=True, slots=True)
 class LegalHold:
-    """`kind`: subject, workflow or execution. The cluster does not know the name of a subject."""
+    """A legal hold. `kind` is `subject`, `workflow` or `execution`. A subject's name is never stored."""
 
     name: str
     kind: str
@@ -50,8 +56,10 @@ class LegalHold:
 
 @dataclass(frozen=True, slots=True)
 class ErasureCounts:
-    """Executions, items of loops and kept values; `shared` of them are about other people too. `hosts`: where marked
-    values were sent."""
+    """The number of executions, loop items and key-value entries that an erasure covers.
+
+    `shared` counts those that also concern other people. `hosts` lists where classified values were sent.
+    """
 
     executions: int
     items: int
@@ -64,7 +72,11 @@ class ErasureCounts:
 
 @dataclass(frozen=True, slots=True)
 class ErasurePreview:
-    """What an erasure would do. `shared`: the first hundred, each with `execution` and `workflow_id`, or `key`."""
+    """The effects that an erasure would have.
+
+    `shared` lists the first 100 entries that also concern other people, each with `execution` and `workflow_id`, or
+    with `key`.
+    """
 
     found: ErasureCounts
     live: int
@@ -76,7 +88,11 @@ class ErasurePreview:
 
 @dataclass(frozen=True, slots=True)
 class ErasureBlocker:
-    """`kind`: holds, executions, shared, scrub, voters, disk or away. `names`: of holds, or of nodes."""
+    """A condition that an erasure or scrub is waiting for.
+
+    `kind` is `holds`, `executions`, `shared`, `scrub`, `voters`, `disk` or `away`. `names` lists the legal holds or
+    nodes involved.
+    """
 
     kind: str
     text: str
@@ -86,7 +102,11 @@ class ErasureBlocker:
 
 @dataclass(frozen=True, slots=True)
 class Erasure:
-    """`status`: erasing, waiting, held, scrubbing, done or withdrawn. `receipt`: once it is done; None in lists."""
+    """The erasure of one data subject's data.
+
+    `status` is `erasing`, `waiting`, `held`, `scrubbing`, `done` or `withdrawn`. `receipt` is set once it is done, but
+    never in lists.
+    """
 
     id: str
     status: str
@@ -116,13 +136,13 @@ class Scrub:
 
 
 class ErasureCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.erasure`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._call = connection.call
 
     async def classes(self) -> tuple[DataClass, ...]:
-        """By name, with the built-in ones."""
+        """List the data classes, including the built-in ones, sorted by name."""
         return tuple(
             _parse_dataclass(DataClass, each)
             for each in (await self._call("GET", "/v1/data/classes"))["items"]
@@ -131,12 +151,12 @@ class ErasureCalls:
     async def put_class(
         self, name: str, *, keep_s: float | None = None, needs_reason: bool = False, about: str = ""
     ) -> DataClass:
-        """Make a class, or replace all that is said of it. What is older than `keep_s` goes for good."""
+        """Create a data class, or replace all of its settings. Data older than `keep_s` is deleted permanently."""
         body = {"keep_s": keep_s, "needs_reason": needs_reason, "about": about}
         return _parse_dataclass(DataClass, await self._call("PUT", _path("classes", name), body=body))
 
     async def would_expire(self, name: str, *, keep_s: float | None) -> tuple[int, int]:
-        """(executions, kept values) that would lose the class at once if it were kept so long."""
+        """Count the executions and key-value entries whose data of this class would expire now under `keep_s`."""
         body = {"keep_s": keep_s, "dry_run": True}
         expiring = (await self._call("PUT", _path("classes", name), body=body, answer_s=_SCAN_TIMEOUT_S))[
             "goes"
@@ -144,13 +164,13 @@ class ErasureCalls:
         return expiring["executions"], expiring["values"]
 
     async def delete_class(self, name: str) -> None:
-        """`conflict` while a registered workflow uses it."""
+        """Delete a data class. This fails with `conflict` while a registered workflow uses it."""
         await self._call("DELETE", _path("classes", name))
 
     async def holds(
         self, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[LegalHold, ...], str | None]:
-        """By name, and the cursor of the next page."""
+        """Return a page of legal holds, sorted by name, and the cursor for the next page."""
         page = await self._call("GET", "/v1/data/holds", query=_page_query(limit, cursor))
         return tuple(_parse_dataclass(LegalHold, each) for each in page["items"]), page["cursor"]
 
@@ -163,16 +183,19 @@ class ErasureCalls:
         workflow: str | None = None,
         execution: str | None = None,
     ) -> LegalHold:
-        """For one of the three. `name` and `why` are kept, so they must not contain the subject."""
+        """Place a legal hold on one `subject`, `workflow` or `execution`.
+
+        `name` and `why` are stored, so they must not contain the subject.
+        """
         body = {"why": why, "subject": subject, "workflow": workflow, "execution": execution}
         return _parse_dataclass(LegalHold, await self._call("PUT", _path("holds", name), body=body))
 
     async def release(self, name: str) -> None:
-        """End a hold: what only it has kept goes for good."""
+        """Release a legal hold. Data that only this hold was retaining is deleted permanently."""
         await self._call("DELETE", _path("holds", name))
 
     async def preview(self, subject: str) -> ErasurePreview:
-        """What `erase` would do."""
+        """Report what `erase` would do, without changing anything."""
         body = {"subject": subject, "dry_run": True}
         response = await self._call("POST", "/v1/data/erasures", body=body, answer_s=_SCAN_TIMEOUT_S)
         return _parse_dataclass(
@@ -180,19 +203,22 @@ class ErasureCalls:
         )
 
     async def erase(self, subject: str, *, why: str, now: bool = False, shared: bool = False) -> Erasure:
-        """It goes on in the cluster. `now`: terminate live executions, and scrub the disks at once. Without `shared` it
-        is refused as `data_shared` where other people's data would go along."""
+        """Start erasing a data subject's data. The erasure continues in the background.
+
+        `now` terminates live executions and scrubs the disks immediately. Without `shared`, the call fails with
+        `data_shared` if it would also erase other people's data.
+        """
         body = {"subject": subject, "why": why, "now": now, "shared": shared}
         return _parse_erasure(
             await self._call("POST", "/v1/data/erasures", body=body, answer_s=_SCAN_TIMEOUT_S)
         )
 
     async def get(self, erasure_id: str) -> Erasure:
-        """With its receipt, once it is done."""
+        """Return an erasure, including its receipt once it is done."""
         return _parse_erasure(await self._call("GET", _path("erasures", erasure_id)))
 
     async def wait(self, erasure_id: str, *, timeout_s: float | None = None) -> Erasure:
-        """Until it is done or withdrawn. Raises TimeoutError, which says what it waits for."""
+        """Wait until an erasure is done or withdrawn. On timeout, raise a `TimeoutError` that lists the blockers."""
         started = time.monotonic()
         while (erasure := await self.get(erasure_id)).ended_at is None:
             waited_s = time.monotonic() - started
@@ -205,28 +231,28 @@ class ErasureCalls:
     async def list(
         self, *, only_open: bool = False, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[Erasure, ...], str | None]:
-        """Newest first, and the cursor of the next page."""
+        """Return a page of erasures, newest first, and the cursor for the next page."""
         query = _page_query(limit, cursor) | ({"open": "1"} if only_open else {})
         page = await self._call("GET", "/v1/data/erasures", query=query)
         return tuple(map(_parse_erasure, page["items"])), page["cursor"]
 
     async def withdraw(self, erasure_id: str) -> Erasure:
-        """`conflict` once it has erased or terminated something."""
+        """Withdraw an erasure. This fails with `conflict` once it has erased or terminated anything."""
         return _parse_erasure(await self._call("POST", f"{_path('erasures', erasure_id)}/withdraw"))
 
     async def scrub(self) -> Scrub:
-        """Have every voter take what was erased or replaced off its disk. It goes on in the cluster."""
+        """Start removing erased and replaced data from every voter's disk, in the background."""
         response = await self._call("POST", "/v1/data:scrub")
         return _parse_dataclass(Scrub, response, waits_for=_parse_blockers(response))
 
     async def last_scrub(self) -> Scrub:
-        """And whom it waits for."""
+        """Return the most recent scrub, and the nodes that it is waiting for."""
         response = await self._call("GET", "/v1/data:scrub")
         return _parse_dataclass(Scrub, response, waits_for=_parse_blockers(response))
 
 
 class SyncErasure:
-    """`SyncClient.erasure`: the methods of `ErasureCalls`, blocking."""
+    """The blocking version of `ErasureCalls`, available as `SyncClient.erasure`."""
 
     def __init__(self, calls: ErasureCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         def blocking(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
@@ -258,7 +284,7 @@ def _page_query(limit: int, cursor: str | None) -> dict[str, str]:
 
 
 def _parse_dataclass(kind: type[T], response: Mapping[str, Any], **nested: Any) -> T:
-    """Fields that a newer node adds are left out."""
+    """Build a dataclass from a JSON object, ignoring fields that a newer node adds."""
     return kind(**{field.name: response.get(field.name) for field in fields(cast(Any, kind))} | nested)
 
 

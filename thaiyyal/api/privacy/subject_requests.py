@@ -1,10 +1,10 @@
-"""A person's data from Python: `client.people` of a `Client` or a `SyncClient`.
+"""`client.people`: finds and exports a person's data for a data subject request.
 
     async with Client("10.0.0.1:7410", why="request of 3 March") as client:
         found = await client.people.find("customer17@example.org")
         await client.people.export("customer17@example.org", "customer17.zip")
 
-Answers are mappings with the fields of the API (docs/features/people.md).
+Results are the JSON objects of the HTTP API (docs/features/people.md).
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ JsonObject = Mapping[str, Any]
 ProgressCallback = Callable[[int], None]
 
 EXPORT_STOPPED_MARKER: Final = b"\n--- the export was stopped ---\n"
-"""In an export that breaks off, before the problem that says why."""
+"""The marker in an aborted export. It is followed by a problem document that gives the reason."""
 _EXPORT_PATH: Final = "/v1/data/export"
 _RESPONSE_TIMEOUT_S: Final = 120.0
 _TAIL_BYTES: Final = 8192
@@ -33,18 +33,20 @@ _EXAMPLES_MAX: Final = 5
 
 
 class SubjectRequestCalls:
-    """The calls; a part of Client."""
+    """The methods of `client.people`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def find(self, subject: str, *, limit: int = 100, cursor: str | None = None) -> JsonObject:
-        """What is marked as this person's: `totals` (on the first page), `items`, and the `cursor` of what follows."""
+        """Return a page of the subject's classified data: `items`, `cursor` and, on the first page, `totals`."""
         return await self._post("find", subject=subject, limit=limit, cursor=cursor)
 
     async def search(self, subject: str, *, progress: ProgressCallback | None = None) -> JsonObject:
-        """The `places` where the subject stands in unmarked values. It goes through all of them, which takes time:
-        `progress` hears how many executions it has seen."""
+        """Find the `places` where the subject appears in unclassified values.
+
+        This scans all values, which is slow. `progress` receives the number of executions scanned so far.
+        """
         places: dict[tuple[str, str, str], dict[str, Any]] = {}
         counts = {"executions": 0, "kept_values": 0, "hidden": 0}
         async for page in self._pages("search", subject):
@@ -59,7 +61,7 @@ class SubjectRequestCalls:
         return {"places": [places[key] for key in sorted(places)], **counts}
 
     async def reads(self, subject: str) -> JsonObject:
-        """Who has seen this person's data: `reads`, newest first."""
+        """Return the recorded `reads` of the subject's data, newest first."""
         by_id: dict[tuple[str, str], list[JsonObject]] = {}
         counts = {"hidden": 0, "cut": 0}
         async for page in self._pages("reads", subject):
@@ -72,7 +74,7 @@ class SubjectRequestCalls:
         return {"reads": sorted(reads, key=lambda read: read["at"], reverse=True), **counts}
 
     async def check(self, workflow_id: str | None = None, *, sample: int = 50) -> JsonObject:
-        """The unmarked `places` where the newest executions have what seems to be personal."""
+        """Find the unclassified `places` in the newest executions that appear to hold personal data."""
         return await self._post("check", workflow_id=workflow_id, sample=sample)
 
     async def export(
@@ -84,8 +86,11 @@ class SubjectRequestCalls:
         workflow_id: str | None = None,
         progress: ProgressCallback | None = None,
     ) -> JsonObject:
-        """Write this person's data as a ZIP, whole or not at all; its `totals` and `counts`. `shared`: also what is
-        about other people too. `progress` hears how many bytes have come. Raises OSError, too."""
+        """Write the subject's data to a ZIP file atomically, and return its `totals` and `counts`.
+
+        `shared` includes data that also concerns other people. `progress` receives the number of bytes so far. Raises
+        `OSError` if the file cannot be written.
+        """
         return await self._export(
             {"subject": subject, "shared": shared, "workflow_id": workflow_id}, Path(path), progress
         )
@@ -93,7 +98,7 @@ class SubjectRequestCalls:
     async def export_login(
         self, login: str, path: str | os.PathLike[str], *, progress: ProgressCallback | None = None
     ) -> JsonObject:
-        """The same of what the audit log has of somebody who has worked with the cluster."""
+        """Write the audit records about a user of the cluster to a ZIP file, like `export`."""
         return await self._export({"login": login}, Path(path), progress)
 
     async def _post(self, name: str, **body: Any) -> JsonObject:
@@ -130,7 +135,7 @@ class SubjectRequestCalls:
 async def _save_export(
     parts: AsyncIterator[bytes], path: Path, progress: ProgressCallback | None
 ) -> JsonObject:
-    descriptor, name = tempfile.mkstemp(".part", f"{path.name}.", path.parent)  # only its owner reads it
+    descriptor, name = tempfile.mkstemp(".part", f"{path.name}.", path.parent)  # readable only by its owner
     tail = b""
     try:
         with os.fdopen(descriptor, "w+b") as file:
@@ -152,7 +157,7 @@ async def _save_export(
 
 
 def _read_summary(file: IO[bytes]) -> JsonObject:
-    """A proxy may end a stream that broke off as if it were whole."""
+    """Sync the ZIP file and read its summary. This detects a truncated stream that a proxy ended normally."""
     import zipfile
 
     file.flush()
@@ -166,7 +171,7 @@ def _read_summary(file: IO[bytes]) -> JsonObject:
 
 
 class SyncSubjectRequests:
-    """PeopleCalls for SyncClient."""
+    """The blocking version of `SubjectRequestCalls`."""
 
     def __init__(
         self, calls: SubjectRequestCalls, wait: Callable[[Coroutine[Any, Any, JsonObject]], JsonObject]
@@ -175,25 +180,25 @@ class SyncSubjectRequests:
         self._wait = wait
 
     def find(self, subject: str, **options: Any) -> JsonObject:
-        """See PeopleCalls.find."""
+        """See `SubjectRequestCalls.find`."""
         return self._wait(self._calls.find(subject, **options))
 
     def search(self, subject: str, **options: Any) -> JsonObject:
-        """See PeopleCalls.search."""
+        """See `SubjectRequestCalls.search`."""
         return self._wait(self._calls.search(subject, **options))
 
     def reads(self, subject: str) -> JsonObject:
-        """See PeopleCalls.reads."""
+        """See `SubjectRequestCalls.reads`."""
         return self._wait(self._calls.reads(subject))
 
     def check(self, workflow_id: str | None = None, **options: Any) -> JsonObject:
-        """See PeopleCalls.check."""
+        """See `SubjectRequestCalls.check`."""
         return self._wait(self._calls.check(workflow_id, **options))
 
     def export(self, subject: str, path: str | os.PathLike[str], **options: Any) -> JsonObject:
-        """See PeopleCalls.export."""
+        """See `SubjectRequestCalls.export`."""
         return self._wait(self._calls.export(subject, path, **options))
 
     def export_login(self, login: str, path: str | os.PathLike[str], **options: Any) -> JsonObject:
-        """See PeopleCalls.export_login."""
+        """See `SubjectRequestCalls.export_login`."""
         return self._wait(self._calls.export_login(login, path, **options))

@@ -1,0 +1,1 @@
+"""Client calls for templates. Start with `calls.py`. `catalogues.py` is `client.catalogues`."""

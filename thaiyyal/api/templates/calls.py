@@ -1,8 +1,10 @@
-"""Ready workflows: `client.templates`. A template is `NAME`, or `CATALOGUE/NAME`. Answers are those of the HTTP API.
+"""`client.templates`: creates and updates workflows from templates.
 
-assert (await client.templates.trial("orders-to-sheet"))["passed"]
-await client.templates.use("orders-to-sheet", workflow_id="nightly-orders", answers={"database": "shop"})
-await client.templates.update("nightly-orders", choices={"*": "mine"})
+    assert (await client.templates.trial("orders-to-sheet"))["passed"]
+    await client.templates.use("orders-to-sheet", workflow_id="nightly-orders", answers={"database": "shop"})
+    await client.templates.update("nightly-orders", choices={"*": "mine"})
+
+A template is named `NAME` or `CATALOGUE/NAME`. Results are the JSON objects of the HTTP API.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ _RESPONSE_TIMEOUT_S: Final = 60.0  # a node may have to start a process, and run
 
 
 class TemplateFilters(TypedDict, total=False):
-    """`ready`: only what the tenant's connections and the cluster's packages allow."""
+    """The filters of a search. `ready` selects the templates whose connections and packages are available."""
 
     system: str | None
     tag: str | None
@@ -34,8 +36,11 @@ class TemplateFilters(TypedDict, total=False):
 
 
 class TemplateUseOptions(TypedDict, total=False):
-    """`dry_run`: only tell. `hash`: only while the template has it. `if_version`: only in the place of this version of
-    the workflow; `use` without it makes only a new one."""
+    """The options for creating a workflow from a template.
+
+    `dry_run` only reports the result. `hash` requires that the template still has this hash. `if_version` replaces that
+    version of an existing workflow. Without it, `use` only creates new workflows.
+    """
 
     answers: Mapping[str, Any]
     dry_run: bool
@@ -47,8 +52,11 @@ class TemplateUseOptions(TypedDict, total=False):
 
 
 class TemplateUpdateOptions(TemplateUseOptions, total=False):
-    """`choices`: by the keys of conflicts, `*` for all others. `results`: what steps of one's own give in samples.
-    `force`: also where callers break."""
+    """The options for updating a workflow from its template.
+
+    `choices` resolves merge conflicts by key, with `*` as the default. `results` mocks your own steps in the sample
+    runs. `force` updates the workflow even if that breaks callers.
+    """
 
     choices: Mapping[str, Literal["mine", "template"]]
     results: Mapping[str, Any]
@@ -57,18 +65,18 @@ class TemplateUpdateOptions(TemplateUseOptions, total=False):
 
 
 class TemplateCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.templates`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def search(self, words: str = "", **filters: Unpack[TemplateFilters]) -> JsonObject:
-        """A page of cards, the best first."""
+        """Return a page of template summaries, best match first."""
         query = {name: str(int(each) if each is True else each) for name, each in filters.items() if each}
         return await self._call("GET", "/v1/templates", query=query | ({"q": words} if words else {}))
 
     async def get(self, template: str) -> JsonObject:
-        """With its workflow, README, parameters and samples."""
+        """Return a template with its workflow, README, parameters and samples."""
         return await self._call("GET", _path(template))
 
     async def trial(
@@ -79,8 +87,11 @@ class TemplateCalls:
         answers: Mapping[str, Any] | None = None,
         asks_others: bool = True,
     ) -> JsonObject:
-        """To its end, on one sample; without its name on the first. Nothing is sent anywhere. Without
-        `asks_others` it is `forbidden` where others would have to agree."""
+        """Test a template on one sample (the first by default), and wait for the result.
+
+        The test run sends nothing to external systems. If it needs approval and `asks_others` is false, it fails with
+        `forbidden`.
+        """
         body = {
             "sample": sample,
             "answers": dict(answers or {}),
@@ -98,20 +109,23 @@ class TemplateCalls:
     async def use(
         self, template: str, *, workflow_id: str | None = None, **how: Unpack[TemplateUseOptions]
     ) -> JsonObject:
-        """Register a workflow that is made from it. After others have agreed, the answer has `registered` alone."""
+        """Register a workflow from a template. If the call needed approval, the result has only `registered`."""
         return await self._register(f"{_path(template)}/use", {"id": workflow_id, **how})
 
     async def update(self, workflow_id: str, **how: Unpack[TemplateUpdateOptions]) -> JsonObject:
-        """Merge what its template has changed into a new version. `conflict` while a choice is open or a sample fails.
-        After others have agreed, the answer has `registered` alone."""
+        """Merge the changes of a workflow's template into a new version.
+
+        This fails with `conflict` if a merge conflict is unresolved or a sample fails. If the call needed approval, the
+        result has only `registered`.
+        """
         return await self._register(f"/v1/workflows/{quote(workflow_id, safe='')}/template/update", how)
 
     async def origin(self, workflow_id: str) -> JsonObject:
-        """What it is made from, and the `state` of that. `not_found` if it is made from none."""
+        """Return a workflow's source template and its `state`, or fail with `not_found` if it has none."""
         return await self._call("GET", f"/v1/workflows/{quote(workflow_id, safe='')}/template")
 
     async def origins(self) -> Sequence[JsonObject]:
-        """The same of every workflow that is made from one."""
+        """Return the `origin` of every workflow that was created from a template."""
         found: list[JsonObject] = []
         query = {"limit": "500"}
         while True:
@@ -122,23 +136,26 @@ class TemplateCalls:
             query["cursor"] = page["cursor"]
 
     async def sample_from(self, execution_id: str) -> JsonObject:
-        """A `sample` with what an execution that has ended was given. What is marked is `withheld`, for everybody."""
+        """Build a `sample` from the data that a finished execution received. Classified data is always `withheld`."""
         path = f"/v1/executions/{quote(execution_id, safe='')}/sample"
         return await self._call("GET", path, answer_s=_RESPONSE_TIMEOUT_S)
 
     async def find_secrets(self, texts: Sequence[str]) -> JsonObject:
-        """Where the texts have secrets and passwords of connections that the caller may set: `found`, `passed_over`."""
+        """Search texts for the secrets and connection passwords that the caller may set.
+
+        The result has `found` and `passed_over`.
+        """
         return await self._call(
             "POST", "/v1/secrets:find", body={"texts": list(texts)}, answer_s=_RESPONSE_TIMEOUT_S
         )
 
     async def package_files(self, catalogue: str) -> Sequence[JsonObject]:
-        """The wheels and locks of a catalogue: `file`, `sha256`, `bytes`."""
+        """List the wheels and lock files of a catalogue, each with `file`, `sha256` and `bytes`."""
         found = await self._call("GET", f"/v1/catalogues/{quote(catalogue, safe='')}")
         return cast(Sequence[JsonObject], found["packages"])
 
     def package_file(self, catalogue: str, file: str) -> AsyncIterator[bytes]:
-        """One of them, part by part."""
+        """Stream a wheel or lock file of a catalogue in chunks."""
         return self._connection.parts(
             f"/v1/catalogues/{quote(catalogue, safe='')}/packages/{quote(file, safe='')}"
         )
@@ -152,18 +169,18 @@ class TemplateCalls:
 
 
 class SyncTemplates:
-    """`SyncClient.templates`: the methods of `TemplateCalls`, blocking."""
+    """The blocking version of `TemplateCalls`, available as `SyncClient.templates`."""
 
     def __init__(self, calls: TemplateCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def search(self, words: str = "", **filters: Unpack[TemplateFilters]) -> JsonObject:
-        """See TemplateCalls.search."""
+        """See `TemplateCalls.search`."""
         return cast(JsonObject, self._wait(self._calls.search(words, **filters)))
 
     def get(self, template: str) -> JsonObject:
-        """See TemplateCalls.get."""
+        """See `TemplateCalls.get`."""
         return cast(JsonObject, self._wait(self._calls.get(template)))
 
     def trial(
@@ -174,7 +191,7 @@ class SyncTemplates:
         answers: Mapping[str, Any] | None = None,
         asks_others: bool = True,
     ) -> JsonObject:
-        """See TemplateCalls.trial."""
+        """See `TemplateCalls.trial`."""
         return cast(
             JsonObject,
             self._wait(self._calls.trial(template, sample=sample, answers=answers, asks_others=asks_others)),
@@ -183,31 +200,31 @@ class SyncTemplates:
     def use(
         self, template: str, *, workflow_id: str | None = None, **how: Unpack[TemplateUseOptions]
     ) -> JsonObject:
-        """See TemplateCalls.use."""
+        """See `TemplateCalls.use`."""
         return cast(JsonObject, self._wait(self._calls.use(template, workflow_id=workflow_id, **how)))
 
     def update(self, workflow_id: str, **how: Unpack[TemplateUpdateOptions]) -> JsonObject:
-        """See TemplateCalls.update."""
+        """See `TemplateCalls.update`."""
         return cast(JsonObject, self._wait(self._calls.update(workflow_id, **how)))
 
     def sample_from(self, execution_id: str) -> JsonObject:
-        """See TemplateCalls.sample_from."""
+        """See `TemplateCalls.sample_from`."""
         return cast(JsonObject, self._wait(self._calls.sample_from(execution_id)))
 
     def find_secrets(self, texts: Sequence[str]) -> JsonObject:
-        """See TemplateCalls.find_secrets."""
+        """See `TemplateCalls.find_secrets`."""
         return cast(JsonObject, self._wait(self._calls.find_secrets(texts)))
 
     def origin(self, workflow_id: str) -> JsonObject:
-        """See TemplateCalls.origin."""
+        """See `TemplateCalls.origin`."""
         return cast(JsonObject, self._wait(self._calls.origin(workflow_id)))
 
     def origins(self) -> Sequence[JsonObject]:
-        """See TemplateCalls.origins."""
+        """See `TemplateCalls.origins`."""
         return cast(Sequence[JsonObject], self._wait(self._calls.origins()))
 
     def package_files(self, catalogue: str) -> Sequence[JsonObject]:
-        """See TemplateCalls.package_files."""
+        """See `TemplateCalls.package_files`."""
         return cast(Sequence[JsonObject], self._wait(self._calls.package_files(catalogue)))
 
 

@@ -1,8 +1,10 @@
-"""Catalogues of templates: `client.catalogues`.
+"""`client.catalogues`: manages template catalogues.
 
-await client.catalogues.add("team", "https://git.example.com/flows.git", key=Path("team.pub").read_text())
-for catalogue in await client.catalogues.list():
-    print(catalogue.name, catalogue.number, catalogue.problem)
+For example:
+
+    await client.catalogues.add("team", "https://git.example.com/flows.git", key=Path("team.pub").read_text())
+    for catalogue in await client.catalogues.list():
+        print(catalogue.name, catalogue.number, catalogue.problem)
 """
 
 from __future__ import annotations
@@ -19,19 +21,25 @@ from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.api.access.signing import public_key_text
 from thaiyyal.files import File
 
-_RESPONSE_TIMEOUT_S: Final = 900.0  # a node fetches and checks a catalogue before it answers
+_RESPONSE_TIMEOUT_S: Final = 900.0  # a node fetches and validates a catalogue before it responds
 _PART_BYTES: Final = 32 * 1024 * 1024
 
 Files = Mapping[str, bytes]
-"""Those of a folder, by their paths in it: `catalogue.json`, `orders/workflow.json`."""
+"""The files of a folder, keyed by relative path, such as `catalogue.json` or `orders/workflow.json`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Catalogue:
-    """`of`: release, cluster or tenant. `kind`: built-in, folder, git or http. `signer`: `fingerprint` and `comment` of
-    its key. `number`: of the state in use. `problem`: why the last look has brought nothing. Lists leave out `invalid`,
-    the `name` and `reason` of each template that is left out, and `packages`, the `file`, `sha256` and `bytes` of each
-    wheel."""
+    """A catalogue of templates.
+
+    - `of`: the scope, which is `release`, `cluster` or `tenant`.
+    - `kind`: `built-in`, `folder`, `git` or `http`.
+    - `signer`: the `fingerprint` and `comment` of the signing key.
+    - `number`: the revision that is in use.
+    - `problem`: the reason why the last refresh failed.
+    - `invalid`: the `name` and `reason` of each excluded template. Not set in lists.
+    - `packages`: the `file`, `sha256` and `bytes` of each wheel. Not set in lists.
+    """
 
     name: str
     of: str
@@ -59,7 +67,7 @@ class Catalogue:
 
 
 class CatalogueCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.catalogues`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -76,9 +84,12 @@ class CatalogueCalls:
         cluster: bool = False,
         every_s: int | None = None,
     ) -> Catalogue:
-        """`source`: an address of Git or HTTP; with `files`, what people call their folder. `key`: what the signer's
-        `.pub` file has; only a folder may lack one. `catalogue_refused` says why it is not taken. Raises ValueError for
-        a private key, which is not sent."""
+        """Add a catalogue from a Git or HTTP URL, or from the `files` of a folder.
+
+        `source` is the URL, or a display name for the folder. `key` is the content of the signer's `.pub` file, and is
+        optional only for a folder. A private key raises `ValueError` and is not sent. A rejected catalogue fails with
+        `catalogue_refused`, which gives the reason.
+        """
         body: dict[str, Any] = {"name": name, "source": source, "ref": ref, "connection": connection}
         body |= {"key": None if key is None else public_key_text(key), "cluster": cluster, "every_s": every_s}
         body = {name: value for name, value in body.items() if value is not None} | await self._upload_files(
@@ -91,24 +102,27 @@ class CatalogueCalls:
         )
 
     async def list(self) -> tuple[Catalogue, ...]:
-        """The built-in one, then those of the cluster and of the tenant."""
+        """List the built-in catalogue, followed by those of the cluster and the tenant."""
         return tuple(
             map(_parse_catalogue, (await self._connection.call("GET", "/v1/catalogues"))["catalogues"])
         )
 
     async def get(self, name: str) -> Catalogue:
-        """`not_found` without one."""
+        """Return a catalogue, or fail with `not_found`."""
         return _parse_catalogue(await self._connection.call("GET", _path(name)))
 
     async def refresh(self, name: str, *, files: Files | None = None) -> Catalogue:
-        """Read it again; one that is a folder needs its `files`. After `catalogue_refused` it stays as it was."""
+        """Reload a catalogue. For a folder catalogue, pass its `files`.
+
+        If this fails with `catalogue_refused`, the catalogue is unchanged.
+        """
         path, body = f"{_path(name)}/refresh", await self._upload_files(files)
         return _parse_catalogue(
             await self._connection.call("POST", path, body=body, answer_s=_RESPONSE_TIMEOUT_S)
         )
 
     async def remove(self, name: str) -> None:
-        """With its key and its number. `not_found` without one."""
+        """Remove a catalogue with its key and revision number, or fail with `not_found`."""
         await self._connection.call("DELETE", _path(name))
 
     async def _upload_files(self, files: Files | None) -> dict[str, Any]:
@@ -125,7 +139,7 @@ class CatalogueCalls:
 
 
 class SyncCatalogues:
-    """`SyncClient.catalogues`: the methods of `CatalogueCalls`, blocking."""
+    """The blocking version of `CatalogueCalls`, available as `SyncClient.catalogues`."""
 
     def __init__(self, calls: CatalogueCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
@@ -143,7 +157,7 @@ class SyncCatalogues:
         cluster: bool = False,
         every_s: int | None = None,
     ) -> Catalogue:
-        """See CatalogueCalls.add."""
+        """See `CatalogueCalls.add`."""
         call = self._calls.add(
             name,
             source,
@@ -157,24 +171,27 @@ class SyncCatalogues:
         return cast(Catalogue, self._wait(call))
 
     def list(self) -> tuple[Catalogue, ...]:
-        """See CatalogueCalls.list."""
+        """See `CatalogueCalls.list`."""
         return cast(tuple[Catalogue, ...], self._wait(self._calls.list()))
 
     def get(self, name: str) -> Catalogue:
-        """See CatalogueCalls.get."""
+        """See `CatalogueCalls.get`."""
         return cast(Catalogue, self._wait(self._calls.get(name)))
 
     def refresh(self, name: str, *, files: Files | None = None) -> Catalogue:
-        """See CatalogueCalls.refresh."""
+        """See `CatalogueCalls.refresh`."""
         return cast(Catalogue, self._wait(self._calls.refresh(name, files=files)))
 
     def remove(self, name: str) -> None:
-        """See CatalogueCalls.remove."""
+        """See `CatalogueCalls.remove`."""
         self._wait(self._calls.remove(name))
 
 
 def _zip_files(files: Files) -> bytes:
-    """Without times: the same files make the same call, as one must that is sent again once others have agreed."""
+    """Build a ZIP archive without timestamps, so that the same files produce the same request.
+
+    A request must be identical when it is resent after its change request is approved.
+    """
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w") as archive:
         for path in sorted(files):

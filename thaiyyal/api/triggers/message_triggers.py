@@ -1,4 +1,4 @@
-"""What `client.schedules` says of those that messages start."""
+"""The status and dry-run types of message triggers, as `client.schedules` returns them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from thaiyyal.models import parse_dataclass
 
 @dataclass(frozen=True, slots=True)
 class Partition:
-    """A part of a trigger's messages, and the `node` that reads it. See `Trigger`."""
+    """A partition of a trigger's messages, and the `node` that reads it. See `MessageTriggerStatus`."""
 
     name: str
     node: str | None
@@ -25,9 +25,12 @@ class Partition:
 
 @dataclass(frozen=True, slots=True)
 class MessageTriggerStatus:
-    """`state` is `reading`, `starting`, `paused`, or with a `why`: `held_back`, `failing`, `no_node`. `behind`:
-    messages that wait, if its server says that. In lists `last_refused` and `partitions` are empty. `warnings`
-    describes conditions under which the server has lost messages, or can lose them."""
+    """The status of a message trigger.
+
+    `state` is `reading`, `starting`, `paused`, `held_back`, `failing` or `no_node`, and `why` explains the last three.
+    `behind` is the number of waiting messages, if the server reports it. `warnings` describes conditions under which
+    the server has lost messages, or can lose them. In lists, `last_refused` and `partitions` are empty.
+    """
 
     type: str
     package: str
@@ -47,8 +50,10 @@ class MessageTriggerStatus:
 
 @dataclass(frozen=True, slots=True)
 class DryRunStart:
-    """An execution of a dry run. `refused`: why it would fail at once. `withheld`: why `event` and `inputs` are
-    None."""
+    """An execution that a message would start.
+
+    `refused` says why it would fail immediately. `withheld` says why `event` and `inputs` are None.
+    """
 
     partition: str
     position: str | None
@@ -59,7 +64,7 @@ class DryRunStart:
 
 
 def parse_trigger_status(answer: Mapping[str, Any]) -> MessageTriggerStatus:
-    """As the API has it."""
+    """Build a `MessageTriggerStatus` from its JSON object."""
     partitions = tuple(parse_dataclass(Partition, each) for each in answer["partitions"])
     lists = {name: tuple(answer.get(name, ())) for name in ("last_refused", "warnings")}
     return parse_dataclass(MessageTriggerStatus, {**answer, **lists, "partitions": partitions})

@@ -1,13 +1,13 @@
-"""Workflows that start when they are due: `client.schedules`, and the days that they leave out: `client.calendars`.
+"""`client.schedules` and `client.calendars`: schedules, other triggers, and business calendars.
 
     nightly = await client.schedules.put(
         "nightly", {"workflow": "report", "when": {"cron": "0 2 * * *", "zone": "Europe/Berlin"}}
     )
     print(nightly.in_words, nightly.next[0].time)
-    decisions, more = await client.schedules.log("nightly")     # of each due time: started, skipped or missed, and why
+    entries, more = await client.schedules.log("nightly")  # started, skipped or missed, and why
 
-Times that are given are texts, dates or datetimes; without an offset they are on the clocks of the schedule. Those in
-answers are texts with the offset of then.
+Pass times as strings, dates or datetimes. A time without a UTC offset is in the schedule's time zone. Results contain
+strings with the offset that applies at that time.
 """
 
 from __future__ import annotations
@@ -26,13 +26,18 @@ from thaiyyal.files import File
 from thaiyyal.models import Execution, parse_dataclass, parse_execution
 
 TimeInput = str | date
-"""A datetime is a date, too."""
+"""A time as a string, `date` or `datetime` (which is a subclass of `date`)."""
 
 
 @dataclass(frozen=True, slots=True)
 class ScheduledTime:
-    """A due time to come. `starts_at`: when it may start, if not then. `closed`: why it will be skipped; `moved`: where
-    a calendar has moved it, and why; `note`: what is odd about it."""
+    """An upcoming scheduled time.
+
+    - `starts_at`: the time at which the run may start, if that differs from `time`.
+    - `closed`: the reason why it will be skipped.
+    - `moved`: where a calendar has moved it, and why.
+    - `note`: anything unusual about it.
+    """
 
     time: str
     starts_at: str | None = None
@@ -43,10 +48,10 @@ class ScheduledTime:
 
 @dataclass(frozen=True, slots=True)
 class ScheduleLogEntry:
-    """What became of a due time, or alike of `count` in a row, of which `until` is the last.
+    """The outcome of a scheduled time, or the shared outcome of `count` consecutive ones up to `until`.
 
-    `what` is `started`, `skipped` or `missed`; `refused` is a delivery that a hook did not take. A run covers the time
-    from `since` to `time`, and `status` is how it has ended.
+    `what` is `started`, `skipped` or `missed`, or `refused` for a rejected webhook delivery. A run covers the interval
+    from `since` to `time`, and `status` is its final status.
     """
 
     what: str
@@ -65,8 +70,13 @@ class ScheduleLogEntry:
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """A schedule, and how it stands. `last_without_run`: the last decision, if it was not a start. `running`: ids of
-    executions; `waiting`: runs that have not begun. `address`: where its hook listens, for those who may write it."""
+    """A schedule and its status.
+
+    - `last_without_run`: the latest log entry, if it did not start a run.
+    - `running`: the ids of the running executions.
+    - `waiting`: the number of runs that have not started.
+    - `address`: the webhook URL, which is shown only to callers who may edit the schedule.
+    """
 
     name: str
     definition: Mapping[str, Any]
@@ -90,14 +100,16 @@ class Schedule:
 
     @property
     def zone(self) -> str:
-        """On whose clocks its times are."""
+        """The time zone of the schedule."""
         return str(self.definition["when"].get("zone", "UTC"))
 
 
 @dataclass(frozen=True, slots=True)
 class Backfill:
-    """Due times of the past that are started, `max` at once. Without an `id` it is a plan, and `times` are the first of
-    the `planned` ones."""
+    """A backfill, which runs past scheduled times, up to `max` at once.
+
+    A dry run has no `id`, and its `times` lists the first of the `planned` times.
+    """
 
     id: str | None
     start: str
@@ -118,7 +130,7 @@ class Backfill:
 
 @dataclass(frozen=True, slots=True)
 class Calendar:
-    """Open weekdays and closed days; `schedules` go by it."""
+    """A calendar of open weekdays and closed dates. `schedules` lists the schedules that use it."""
 
     name: str
     definition: Mapping[str, Any]
@@ -130,7 +142,7 @@ class Calendar:
 
 
 class ScheduleCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.schedules`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -143,24 +155,28 @@ class ScheduleCalls:
         if_revision: int | None = None,
         positions: str | None = None,
     ) -> Schedule:
-        """Make a schedule, or change it; it never starts the past. `if_revision`: only in place of that one, 0: only
-        where there is none; else `conflict`. `positions`: `keep` or `forget`, where fields of its trigger change."""
+        """Create or update a schedule. This never starts runs for past times.
+
+        With `if_revision`, the call fails with `conflict` unless that is the current revision. 0 requires a new
+        schedule. If the fields of a message trigger change, `positions` says whether to `keep` or `forget` its read
+        positions.
+        """
         query = _revision_query(if_revision) | ({} if positions is None else {"positions": positions})
         return _parse_schedule(await self._connection.call("PUT", _path(name), query=query, body=definition))
 
     async def get(self, name: str) -> Schedule:
-        """With its next five due times. `not_found` without one."""
+        """Return a schedule with its next five scheduled times, or fail with `not_found`."""
         return _parse_schedule(await self._connection.call("GET", _path(name)))
 
     async def list(
         self, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[Schedule, ...], str | None]:
-        """In the order of names, each with its next due time, and a cursor that continues."""
+        """Return a page of schedules by name, each with its next scheduled time, and the next page's cursor."""
         response = await self._connection.call("GET", "/v1/schedules", query=_page_query(limit, cursor))
         return tuple(map(_parse_schedule, response["items"])), response["cursor"]
 
     async def delete(self, name: str) -> None:
-        """Runs under way go on; those that wait for their turn are cancelled."""
+        """Delete a schedule. Its running executions continue, and its queued runs are cancelled."""
         await self._connection.call("DELETE", _path(name))
 
     async def next(
@@ -171,8 +187,11 @@ class ScheduleCalls:
         until: TimeInput | None = None,
         limit: int | None = None,
     ) -> tuple[ScheduledTime, ...]:
-        """Due times to come: ten, or up to 500 until a time or the end of a day. `start`: from then on, also in the
-        past, by the rule of today."""
+        """List the next ten scheduled times, or up to 500 with `until`.
+
+        A date as `until` includes that whole day. `start` may be in the past, but the current definition is always
+        used.
+        """
         given = (("from", start), ("until", until))
         query = {key: _format_time(value) for key, value in given if value is not None}
         if limit is not None:
@@ -189,7 +208,7 @@ class ScheduleCalls:
         spread: str | None = None,
         count: int = 5,
     ) -> tuple[ScheduledTime, ...]:
-        """When a schedule that says this would be due. Nothing is kept."""
+        """List the scheduled times that these settings would produce, without saving anything."""
         body = {"when": when, "on_closed": on_closed, "count": count}
         body |= {
             name: text for name, text in (("calendar", calendar), ("spread", spread)) if text is not None
@@ -199,7 +218,7 @@ class ScheduleCalls:
     async def log(
         self, name: str, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[ScheduleLogEntry, ...], str | None]:
-        """What became of each due time, newest first, and a cursor that continues."""
+        """Return a page of outcomes of scheduled times, newest first, and the cursor for the next page."""
         response = await self._connection.call("GET", _path(name, "log"), query=_page_query(limit, cursor))
         return tuple(parse_dataclass(ScheduleLogEntry, item) for item in response["items"]), response[
             "cursor"
@@ -220,8 +239,10 @@ class ScheduleCalls:
     async def begin(
         self, name: str, at: str | None = None, *, position: str | None = None, partition: str | None = None
     ) -> Schedule:
-        """Let its trigger go on `at` a beginning, such as `earliest`, or behind a `position`; in one `partition` or
-        all."""
+        """Move the read position of a message trigger, in one `partition` or in all.
+
+        Reading continues `at` a starting point such as `earliest`, or after `position`.
+        """
         body = {"at": at, "position": position, "partition": partition, "key": secrets.token_hex(12)}
         return _parse_schedule(
             await self._connection.call("POST", _path(name, "begin"), body=body, key=body["key"])
@@ -235,24 +256,26 @@ class ScheduleCalls:
         at: str | None = None,
         count: int = 10,
     ) -> tuple[DryRunStart, ...]:
-        """What the next messages of its trigger would start, or those from `at` on; by a `definition` that is not kept
-        yet, if one is given. None is acknowledged."""
+        """Report what the next messages of a trigger would start, without acknowledging them.
+
+        `at` selects another starting point, and `definition` tests an unsaved definition.
+        """
         body = {"definition": definition, "at": at, "count": count}
         response = await self._connection.call("POST", _path(name, "dry-run"), body=body)
         return tuple(parse_dataclass(DryRunStart, item) for item in response["items"])
 
     async def new_address(self, name: str) -> Schedule:
-        """Another address for its hook; the one before leads nowhere."""
+        """Give a schedule a new webhook URL. The previous URL stops working."""
         return _parse_schedule(await self._connection.call("POST", _path(name, "address")))
 
     async def run(
         self, name: str, *, time: TimeInput | None = None, delivery: str | None = None, key: str | None = None
     ) -> Execution:
-        """Start a run now, and return: `client.wait(run.id)` waits for its end.
+        """Start a run now, without waiting for it. Use `client.wait(run.id)` to wait.
 
-        `time`: for this due time of the past; without it the run covers the time since the last one. `delivery`: with
-        what a hook was sent, or the message of this refused execution.
-        Under one `key` one run is started, as by `client.start`.
+        `time` selects a past scheduled time. Without it, the run covers the interval since the last one. `delivery`
+        reuses a webhook delivery, or the message of the refused execution with that id. As in `client.start`, each
+        `key` starts only one run.
         """
         body: dict[str, Any] = {"key": key or secrets.token_hex(12)}
         if time is not None:
@@ -274,10 +297,10 @@ class ScheduleCalls:
         dry_run: bool = False,
         key: str | None = None,
     ) -> Backfill:
-        """Start the due times from `start` to `end`, `max` at once; a day as `end` is no longer in it.
+        """Run the scheduled times from `start` to `end`, up to `max` at once. A date as `end` is exclusive.
 
-        Those with a completed run are left out unless `again`. With `dry_run` nothing is started: see `times`. Under
-        one `key` one backfill is started.
+        Times that already have a completed run are skipped unless you pass `again`. With `dry_run`, nothing starts, and
+        `times` shows the plan. Each `key` starts only one backfill.
         """
         body: dict[str, Any] = {
             "from": _format_time(start),
@@ -292,20 +315,20 @@ class ScheduleCalls:
         )
 
     async def backfills(self, name: str) -> tuple[Backfill, ...]:
-        """Those of a schedule, newest first."""
+        """List the backfills of a schedule, newest first."""
         response = await self._connection.call("GET", _path(name, "backfills"))
         return tuple(map(_parse_backfill, response["items"]))
 
     async def pause_backfill(self, name: str, backfill_id: str) -> Backfill:
-        """Start nothing more of it for now."""
+        """Pause a backfill, so that it starts no more runs."""
         return await self._change_backfill(name, backfill_id, "pause")
 
     async def resume_backfill(self, name: str, backfill_id: str) -> Backfill:
-        """Let it go on."""
+        """Resume a paused backfill."""
         return await self._change_backfill(name, backfill_id, "resume")
 
     async def cancel_backfill(self, name: str, backfill_id: str) -> Backfill:
-        """End it; what runs of it goes on."""
+        """Cancel a backfill. Its running executions continue."""
         return await self._change_backfill(name, backfill_id, "cancel")
 
     async def _change_backfill(self, name: str, backfill_id: str, action: str) -> Backfill:
@@ -315,9 +338,10 @@ class ScheduleCalls:
     async def send_event(
         self, type: str, data: Any = None, *, source: str, id: str | None = None, subject: str | None = None
     ) -> tuple[Mapping[str, Any], ...]:
-        """Start the schedules of this event (CloudEvents 1.0): `{"name", "execution_id", "repeated", …}` of each.
+        """Send a CloudEvents 1.0 event, which starts the matching schedules.
 
-        An event with the same `source` and `id` counts once; without an `id` each call is an event of its own.
+        Return `{"name", "execution_id", "repeated", …}` for each of them. Events are deduplicated by `source` and `id`.
+        Without an `id`, each call sends a new event.
         """
         event = {"specversion": "1.0", "type": type, "source": source, "id": id or secrets.token_hex(12)}
         if subject is not None:
@@ -330,7 +354,7 @@ class ScheduleCalls:
 
 
 class CalendarCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.calendars`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -338,17 +362,21 @@ class CalendarCalls:
     async def put(
         self, name: str, definition: Mapping[str, Any], *, if_revision: int | None = None
     ) -> Calendar:
-        """`{"open": ["MON", …], "closed": [{"on": "2027-01-01", "why": "New Year"}, …], "until": "2029-12-31"}`. Those
-        who go by it follow at once. `if_revision`: as for schedules."""
+        """Create or replace a calendar. The change applies to its schedules immediately.
+
+        `if_revision` works as in `ScheduleCalls.put`. A definition looks like this:
+
+            {"open": ["MON", …], "closed": [{"on": "2027-01-01", "why": "New Year"}, …], "until": "2029-12-31"}
+        """
         path, query = _calendar_path(name), _revision_query(if_revision)
         return _parse_calendar(await self._connection.call("PUT", path, query=query, body=definition))
 
     async def get(self, name: str) -> Calendar:
-        """`not_found` without one."""
+        """Return a calendar, or fail with `not_found`."""
         return _parse_calendar(await self._connection.call("GET", _calendar_path(name)))
 
     async def list(self) -> tuple[Calendar, ...]:
-        """All of them, in the order of names."""
+        """List all calendars, sorted by name."""
         found: list[Calendar] = []
         cursor: str | None = None
         while True:
@@ -359,12 +387,12 @@ class CalendarCalls:
                 return tuple(found)
 
     async def delete(self, name: str) -> None:
-        """`conflict` while a schedule goes by it."""
+        """Delete a calendar. This fails with `conflict` while a schedule uses it."""
         await self._connection.call("DELETE", _calendar_path(name))
 
 
 class SyncSchedules:
-    """`SyncClient.schedules`: the methods of `ScheduleCalls`, blocking."""
+    """The blocking version of `ScheduleCalls`, available as `SyncClient.schedules`."""
 
     def __init__(self, calls: ScheduleCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
@@ -378,115 +406,115 @@ class SyncSchedules:
         if_revision: int | None = None,
         positions: str | None = None,
     ) -> Schedule:
-        """See ScheduleCalls.put."""
+        """See `ScheduleCalls.put`."""
         putting = self._calls.put(name, definition, if_revision=if_revision, positions=positions)
         return cast(Schedule, self._wait(putting))
 
     def get(self, name: str) -> Schedule:
-        """See ScheduleCalls.get."""
+        """See `ScheduleCalls.get`."""
         return cast(Schedule, self._wait(self._calls.get(name)))
 
     def list(self, *, limit: int = 100, cursor: str | None = None) -> tuple[tuple[Schedule, ...], str | None]:
-        """See ScheduleCalls.list."""
+        """See `ScheduleCalls.list`."""
         found = self._wait(self._calls.list(limit=limit, cursor=cursor))
         return cast(tuple[tuple[Schedule, ...], str | None], found)
 
     def delete(self, name: str) -> None:
-        """See ScheduleCalls.delete."""
+        """See `ScheduleCalls.delete`."""
         self._wait(self._calls.delete(name))
 
     def next(self, name: str, **options: Any) -> tuple[ScheduledTime, ...]:
-        """See ScheduleCalls.next."""
+        """See `ScheduleCalls.next`."""
         return cast(tuple[ScheduledTime, ...], self._wait(self._calls.next(name, **options)))
 
     def preview(self, when: Mapping[str, Any], **options: Any) -> tuple[ScheduledTime, ...]:
-        """See ScheduleCalls.preview."""
+        """See `ScheduleCalls.preview`."""
         return cast(tuple[ScheduledTime, ...], self._wait(self._calls.preview(when, **options)))
 
     def log(
         self, name: str, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[ScheduleLogEntry, ...], str | None]:
-        """See ScheduleCalls.log."""
+        """See `ScheduleCalls.log`."""
         found = self._wait(self._calls.log(name, limit=limit, cursor=cursor))
         return cast(tuple[tuple[ScheduleLogEntry, ...], str | None], found)
 
     def pause(self, name: str, *, reason: str = "") -> Schedule:
-        """See ScheduleCalls.pause."""
+        """See `ScheduleCalls.pause`."""
         return cast(Schedule, self._wait(self._calls.pause(name, reason=reason)))
 
     def resume(self, name: str, *, reason: str = "") -> Schedule:
-        """See ScheduleCalls.resume."""
+        """See `ScheduleCalls.resume`."""
         return cast(Schedule, self._wait(self._calls.resume(name, reason=reason)))
 
     def begin(self, name: str, at: str | None = None, **options: Any) -> Schedule:
-        """See ScheduleCalls.begin."""
+        """See `ScheduleCalls.begin`."""
         return cast(Schedule, self._wait(self._calls.begin(name, at, **options)))
 
     def dry_run(
         self, name: str, definition: Mapping[str, Any] | None = None, **options: Any
     ) -> tuple[DryRunStart, ...]:
-        """See ScheduleCalls.dry_run."""
+        """See `ScheduleCalls.dry_run`."""
         return cast(tuple[DryRunStart, ...], self._wait(self._calls.dry_run(name, definition, **options)))
 
     def new_address(self, name: str) -> Schedule:
-        """See ScheduleCalls.new_address."""
+        """See `ScheduleCalls.new_address`."""
         return cast(Schedule, self._wait(self._calls.new_address(name)))
 
     def run(
         self, name: str, *, time: TimeInput | None = None, delivery: str | None = None, key: str | None = None
     ) -> Execution:
-        """See ScheduleCalls.run."""
+        """See `ScheduleCalls.run`."""
         return cast(Execution, self._wait(self._calls.run(name, time=time, delivery=delivery, key=key)))
 
     def backfill(self, name: str, start: TimeInput, end: TimeInput, **options: Any) -> Backfill:
-        """See ScheduleCalls.backfill."""
+        """See `ScheduleCalls.backfill`."""
         return cast(Backfill, self._wait(self._calls.backfill(name, start, end, **options)))
 
     def backfills(self, name: str) -> tuple[Backfill, ...]:
-        """See ScheduleCalls.backfills."""
+        """See `ScheduleCalls.backfills`."""
         return cast(tuple[Backfill, ...], self._wait(self._calls.backfills(name)))
 
     def pause_backfill(self, name: str, backfill_id: str) -> Backfill:
-        """See ScheduleCalls.pause_backfill."""
+        """See `ScheduleCalls.pause_backfill`."""
         return cast(Backfill, self._wait(self._calls.pause_backfill(name, backfill_id)))
 
     def resume_backfill(self, name: str, backfill_id: str) -> Backfill:
-        """See ScheduleCalls.resume_backfill."""
+        """See `ScheduleCalls.resume_backfill`."""
         return cast(Backfill, self._wait(self._calls.resume_backfill(name, backfill_id)))
 
     def cancel_backfill(self, name: str, backfill_id: str) -> Backfill:
-        """See ScheduleCalls.cancel_backfill."""
+        """See `ScheduleCalls.cancel_backfill`."""
         return cast(Backfill, self._wait(self._calls.cancel_backfill(name, backfill_id)))
 
     def send_event(
         self, type: str, data: Any = None, *, source: str, id: str | None = None, subject: str | None = None
     ) -> tuple[Mapping[str, Any], ...]:
-        """See ScheduleCalls.send_event."""
+        """See `ScheduleCalls.send_event`."""
         sending = self._calls.send_event(type, data, source=source, id=id, subject=subject)
         return cast(tuple[Mapping[str, Any], ...], self._wait(sending))
 
 
 class SyncCalendars:
-    """`SyncClient.calendars`: the methods of `CalendarCalls`, blocking."""
+    """The blocking version of `CalendarCalls`, available as `SyncClient.calendars`."""
 
     def __init__(self, calls: CalendarCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def put(self, name: str, definition: Mapping[str, Any], *, if_revision: int | None = None) -> Calendar:
-        """See CalendarCalls.put."""
+        """See `CalendarCalls.put`."""
         return cast(Calendar, self._wait(self._calls.put(name, definition, if_revision=if_revision)))
 
     def get(self, name: str) -> Calendar:
-        """See CalendarCalls.get."""
+        """See `CalendarCalls.get`."""
         return cast(Calendar, self._wait(self._calls.get(name)))
 
     def list(self) -> tuple[Calendar, ...]:
-        """See CalendarCalls.list."""
+        """See `CalendarCalls.list`."""
         return cast(tuple[Calendar, ...], self._wait(self._calls.list()))
 
     def delete(self, name: str) -> None:
-        """See CalendarCalls.delete."""
+        """See `CalendarCalls.delete`."""
         self._wait(self._calls.delete(name))
 
 

@@ -1,8 +1,10 @@
-"""Live executions move to another version of their workflow: `client.migrations`.
+"""`client.migrations`: moves live executions to another version of their workflow.
 
-tried = await client.migrations.start("order", from_version=7, to=9, dry_run=True)
-begun = await client.migrations.start("order", from_version=7, to=9)
-done = await client.migrations.wait("order", begun.id)
+For example:
+
+    preview = await client.migrations.start("order", from_version=7, to=9, dry_run=True)
+    started = await client.migrations.start("order", from_version=7, to=9)
+    done = await client.migrations.wait("order", started.id)
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ _DRY_RUN_TIMEOUT_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class MigrationGroup:
-    """Executions of which the same is to be said; `executions` has the first five."""
+    """A group of executions with the same refusal or effect. `executions` lists the first five."""
 
     reason: str
     step: str | None
@@ -32,8 +34,12 @@ class MigrationGroup:
 
 @dataclass(frozen=True, slots=True)
 class Migration:
-    """`status`: running, completed, stopped (`outcome` says why), or dry_run: then `id` is "", and `moved` could move.
-    `ended`: by themselves, before they could move. `held`: wait for a step under way."""
+    """The progress of a migration.
+
+    `status` is `running`, `completed`, `stopped` (`outcome` says why) or `dry_run`. In a dry run, `id` is empty and
+    `moved` counts the executions that could move. `ended` counts those that finished before they could move, and `held`
+    those that wait for a running step.
+    """
 
     id: str
     workflow_id: str
@@ -55,7 +61,7 @@ class Migration:
 
 
 class MigrationCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.migrations`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
@@ -72,9 +78,11 @@ class MigrationCalls:
         reason: str = "",
         dry_run: bool = False,
     ) -> Migration:
-        """Move those of `from_version`, or these `executions`, to a version or a label; it returns at once.
-        `resend_unknown`: a write whose outcome is unknown is sent again under its key. `wait_s`: so long an execution
-        is held for a step that runs."""
+        """Start migrating executions to the version or label `to`, and return immediately.
+
+        Select them with `from_version` or `executions`. With `resend_unknown`, an in-doubt write is resent with its
+        idempotency key. `wait_s` limits how long an execution is paused while its running step finishes.
+        """
         body = {
             "to": to,
             "from": from_version,
@@ -89,13 +97,13 @@ class MigrationCalls:
         return _parse_migration(await self._connection.call("POST", path, body=body, answer_s=answer_s))
 
     async def get(self, workflow_id: str, migration_id: str) -> Migration:
-        """How far it is."""
+        """Return the progress of a migration."""
         return _parse_migration(await self._connection.call("GET", _path(workflow_id, migration_id)))
 
     async def wait(
         self, workflow_id: str, migration_id: str, *, on_progress: Callable[[Migration], None] | None = None
     ) -> Migration:
-        """Until it runs no more."""
+        """Wait until a migration is no longer running."""
         pause_s = _POLL_FIRST_S
         while (migration := await self.get(workflow_id, migration_id)).status == "running":
             if on_progress is not None:
@@ -105,18 +113,18 @@ class MigrationCalls:
         return migration
 
     async def stop(self, workflow_id: str, migration_id: str) -> Migration:
-        """What has moved stays where it is."""
+        """Stop a migration. Executions that have already moved stay on the target version."""
         return _parse_migration(await self._connection.call("POST", _path(workflow_id, migration_id, "stop")))
 
     async def list(self, workflow_id: str) -> tuple[Migration, ...]:
-        """Newest first."""
+        """List the migrations of a workflow, newest first."""
         return tuple(
             map(_parse_migration, (await self._connection.call("GET", _path(workflow_id)))["migrations"])
         )
 
 
 class SyncMigrations:
-    """`SyncClient.migrations`: the methods of `MigrationCalls`, blocking."""
+    """The blocking version of `MigrationCalls`, available as `SyncClient.migrations`."""
 
     def __init__(self, calls: MigrationCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
@@ -134,7 +142,7 @@ class SyncMigrations:
         reason: str = "",
         dry_run: bool = False,
     ) -> Migration:
-        """See MigrationCalls.start."""
+        """See `MigrationCalls.start`."""
         call = self._calls.start(
             workflow_id,
             to=to,
@@ -148,23 +156,23 @@ class SyncMigrations:
         return cast(Migration, self._wait(call))
 
     def get(self, workflow_id: str, migration_id: str) -> Migration:
-        """See MigrationCalls.get."""
+        """See `MigrationCalls.get`."""
         return cast(Migration, self._wait(self._calls.get(workflow_id, migration_id)))
 
     def wait(
         self, workflow_id: str, migration_id: str, *, on_progress: Callable[[Migration], None] | None = None
     ) -> Migration:
-        """See MigrationCalls.wait."""
+        """See `MigrationCalls.wait`."""
         return cast(
             Migration, self._wait(self._calls.wait(workflow_id, migration_id, on_progress=on_progress))
         )
 
     def stop(self, workflow_id: str, migration_id: str) -> Migration:
-        """See MigrationCalls.stop."""
+        """See `MigrationCalls.stop`."""
         return cast(Migration, self._wait(self._calls.stop(workflow_id, migration_id)))
 
     def list(self, workflow_id: str) -> tuple[Migration, ...]:
-        """See MigrationCalls.list."""
+        """See `MigrationCalls.list`."""
         return cast(tuple[Migration, ...], self._wait(self._calls.list(workflow_id)))
 
 

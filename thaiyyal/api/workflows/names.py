@@ -1,4 +1,4 @@
-"""Names of registered workflows: `order` is `order@live`, `order@8` a version, `order@staging` a label."""
+"""Parses workflow references: `order@8` is a version, `order@staging` a label, and `order` is `order@live`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 VersionPin = int | str | None
-"""What stands behind the `@`: a version, a label, or None for `live`."""
+"""The part after the `@`: a version number, a label, or None for `live`."""
 
 LIVE: Final = "live"
 LABEL_PATTERN: Final = "[a-z][a-z0-9._-]{0,39}"
@@ -16,7 +16,10 @@ _NUMBER: Final = re.compile("0{0,15}[1-9][0-9]{0,15}")
 
 
 def split_name(name: str, version: VersionPin = None) -> tuple[str, VersionPin]:
-    """(id, pin) of a name, and of a version that is given beside it. Raises ValueError."""
+    """Split a workflow reference into its id and pin.
+
+    `version` is another way to give the pin. Raises `ValueError` if the reference is invalid or the two conflict.
+    """
     id, at, suffix = name.partition("@")
     explicit_pin = parse_pin(version) if isinstance(version, str) else version
     if not at:
@@ -30,7 +33,7 @@ def split_name(name: str, version: VersionPin = None) -> tuple[str, VersionPin]:
 
 
 def parse_pin(text: str) -> VersionPin:
-    """Of `8` or `staging`. Raises ValueError."""
+    """Parse a version (`8`) or label (`staging`), or raise `ValueError`."""
     if _NUMBER.fullmatch(text):
         return int(text)
     if not _LABEL.fullmatch(text):
@@ -41,5 +44,5 @@ def parse_pin(text: str) -> VersionPin:
 
 
 def format_pinned_name(id: str, pin: VersionPin) -> str:
-    """As people write it."""
+    """Format a workflow reference as `id` or `id@pin`."""
     return id if pin is None else f"{id}@{pin}"

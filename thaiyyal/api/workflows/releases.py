@@ -1,10 +1,11 @@
-"""Which version of a workflow starts: `client.releases`.
+"""`client.releases`: version labels, canary releases and rollbacks.
 
-held = await client.register_workflow(payload, workflow_id="order", hold=True)
-await client.releases.release(f"order@{held.version}", steps=[5, 25, 100], every_s=900)
-await client.releases.rollback("order", reason="wrong tax")
+    staged = await client.register_workflow(payload, workflow_id="order", hold=True)
+    await client.releases.release(f"order@{staged.version}", steps=[5, 25, 100], every_s=900)
+    await client.releases.rollback("order", reason="wrong tax")
 
-`if_version`: only while the label is where the caller saw it (`WorkflowLabels.seen_at`); else `conflict`.
+Pass `if_version` from `WorkflowLabels.seen_at` to make a call fail with `conflict` if the label has moved since you
+read it.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from thaiyyal.models import Compatibility, parse_compatibility, parse_dataclass
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """During a release `version` is the old one. `before`: where a rollback leads."""
+    """A version label. During a release, `version` is the old version. `before` is the rollback target."""
 
     name: str
     version: int
@@ -31,7 +32,11 @@ class Label:
 
 @dataclass(frozen=True, slots=True)
 class LabelMove:
-    """Of a label. `share`: of `to_version`, in percent. `by` "": the cluster itself."""
+    """A change of a label.
+
+    `share` is the percentage of starts that go to `to_version`. `by` is empty if the cluster made the change
+    automatically.
+    """
 
     number: int
     label: str
@@ -46,7 +51,10 @@ class LabelMove:
 
 @dataclass(frozen=True, slots=True)
 class CanaryStatistics:
-    """The executions of one version in a release. `interval`: of its share of bad ones, from 0 to 1."""
+    """The execution counts of one version in a canary release.
+
+    `interval` is the confidence interval for its fraction of bad executions, from 0 to 1.
+    """
 
     version: int
     judged: int
@@ -63,7 +71,11 @@ class CanaryStatistics:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """`status`: running, held; completed, turned_back, rolled_back, expired, gave_way. Shares are in percent."""
+    """A canary release. Shares are percentages.
+
+    While it is active, `status` is `running` or `held` (paused). Afterwards, it is `completed`, `turned_back`,
+    `rolled_back`, `expired` or `gave_way`.
+    """
 
     name: str
     label: str
@@ -88,7 +100,10 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class WorkflowLabels:
-    """`release`: under way, or the last. `moves`: newest first. `raw` is the object as the API sent it."""
+    """A workflow's labels, its current or last `release`, and its label `moves`, newest first.
+
+    `raw` is the object as the API sent it.
+    """
 
     id: str
     newest_version: int
@@ -100,11 +115,11 @@ class WorkflowLabels:
 
     @property
     def running(self) -> Release | None:
-        """The release, until it has ended."""
+        """The active release, if there is one."""
         return self.release if self.release is not None and self.release.ended_at is None else None
 
     def seen_at(self, label: str = LIVE) -> int:
-        """For `if_version`."""
+        """Return the value to pass as `if_version` for this label."""
         if self.running is not None and self.running.label == label:
             return self.running.new.version
         return self.labels[label].version if label in self.labels else 0
@@ -112,32 +127,36 @@ class WorkflowLabels:
 
 @dataclass(frozen=True, slots=True)
 class NodeLabels:
-    """What versions ask of nodes. `starts`: a label points to one of them. `nodes`: those that take such work."""
+    """A set of node labels that some versions require.
+
+    `starts` means that a version label points to one of these versions. `nodes` counts the nodes that can run such
+    work.
+    """
 
     labels: Mapping[str, str]
     versions: Sequence[int]
     executions: int
     starts: bool
     nodes: int
-    region: str = ""  # that they require
+    region: str = ""  # the required region
 
 
 @dataclass(frozen=True, slots=True)
 class VersionUsage:
-    """`executions`: live ones by version."""
+    """The versions and node labels that are in use. `executions` counts live executions by version."""
 
     executions: Mapping[int, int]
     node_labels: tuple[NodeLabels, ...]
 
 
 class ReleaseCalls:
-    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+    """The methods of `client.releases`. Each can raise `ApiError` or `Unreachable`."""
 
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
     async def labels(self, workflow_id: str) -> WorkflowLabels:
-        """With their moves, and the release."""
+        """Return a workflow's labels, with their history and the current or last release."""
         return _parse_labels(await self._connection.call("GET", _path(workflow_id, "labels")))
 
     async def release(
@@ -154,8 +173,11 @@ class ReleaseCalls:
         force: bool = False,
         if_version: int | None = None,
     ) -> WorkflowLabels:
-        """Of `order@8`, or of what `order@staging` points to. `steps`: in percent; without, all starts move at once.
-        `callers_break` without `force`."""
+        """Release a version (`order@8`), or the version that a label points to (`order@staging`).
+
+        `steps` lists the canary percentages. Without it, all starts switch at once. Unless you pass `force`, an
+        incompatible version fails with `callers_break`.
+        """
         id, pin = split_name(name, version)
         options = {"steps": list(steps), "every_s": every_s, "min": min, "by_key": by_key}
         return await self._move(
@@ -172,13 +194,16 @@ class ReleaseCalls:
     async def hold(
         self, workflow_id: str, *, reason: str = "", if_version: int | None = None
     ) -> WorkflowLabels:
-        """The release stays at its share; it still turns back by itself."""
+        """Pause a release at its current share. It can still be rolled back automatically."""
         return await self._move("POST", _path(workflow_id, "release", "hold"), reason, if_version)
 
     async def go_on(
         self, workflow_id: str, *, reason: str = "", if_version: int | None = None, if_move: int | None = None
     ) -> WorkflowLabels:
-        """A held release runs again; one that runs takes its next step. `if_move`: the newest that the caller saw."""
+        """Resume a paused release, or advance a running one to its next step.
+
+        `if_move` makes the call conditional on the number of the newest move that you have seen.
+        """
         return await self._move(
             "POST", _path(workflow_id, "release", "go-on"), reason, if_version, if_move=if_move
         )
@@ -186,13 +211,13 @@ class ReleaseCalls:
     async def rollback(
         self, workflow_id: str, *, label: str = LIVE, reason: str = "", if_version: int | None = None
     ) -> WorkflowLabels:
-        """To where the label was before; once more leads further back."""
+        """Move a label back to its previous version. Each further call goes back once more."""
         return await self._move("POST", _path(workflow_id, "rollback"), reason, if_version, label=label)
 
     async def set_label(
         self, name: str, label: str, *, reason: str = "", force: bool = False, if_version: int | None = None
     ) -> WorkflowLabels:
-        """Point a label of one's own to `order@8`."""
+        """Point a custom label to a version, such as `order@8`."""
         id, pin = split_name(name)
         return await self._move(
             "PUT", _path(id, "labels", label), reason, if_version, version=pin or LIVE, force=force
@@ -207,7 +232,7 @@ class ReleaseCalls:
         force: bool = False,
         if_version: int | None = None,
     ) -> WorkflowLabels:
-        """Without `force`, `callers_break` while something starts by it."""
+        """Delete a label. Without `force`, this fails with `callers_break` while a caller uses it."""
         params = {"reason": reason, "force": int(force), "if_version": if_version}
         query = {name: str(value) for name, value in params.items() if value}
         return _parse_labels(
@@ -215,7 +240,7 @@ class ReleaseCalls:
         )
 
     async def use(self, workflow_id: str) -> VersionUsage:
-        """Which versions, and which nodes, live executions still need."""
+        """Return the versions and the node labels that live executions still need."""
         response = await self._connection.call("GET", _path(workflow_id, "use"))
         executions = {each["version"]: each["executions"] for each in response["versions"]}
         return VersionUsage(
@@ -230,7 +255,7 @@ class ReleaseCalls:
         version: VersionPin = None,
         against: VersionPin = None,
     ) -> Compatibility:
-        """What a payload, or a version, would mean to the callers in the place of `against`, which is `live`."""
+        """Report how callers would be affected if a definition or version replaced `against` (default `live`)."""
         body = {"version": version or LIVE} if workflow is None else {"workflow": parse_payload(workflow)}
         path = _path(workflow_id, "compatibility")
         return parse_compatibility(
@@ -246,46 +271,46 @@ class ReleaseCalls:
 
 
 class SyncReleases:
-    """`SyncClient.releases`: the methods of `ReleaseCalls`, blocking."""
+    """The blocking version of `ReleaseCalls`, available as `SyncClient.releases`."""
 
     def __init__(self, calls: ReleaseCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._calls = calls
         self._wait = wait
 
     def labels(self, workflow_id: str) -> WorkflowLabels:
-        """See ReleaseCalls.labels."""
+        """See `ReleaseCalls.labels`."""
         return cast(WorkflowLabels, self._wait(self._calls.labels(workflow_id)))
 
     def release(self, name: str, **options: Any) -> WorkflowLabels:
-        """See ReleaseCalls.release."""
+        """See `ReleaseCalls.release`."""
         return cast(WorkflowLabels, self._wait(self._calls.release(name, **options)))
 
     def hold(self, workflow_id: str, **options: Any) -> WorkflowLabels:
-        """See ReleaseCalls.hold."""
+        """See `ReleaseCalls.hold`."""
         return cast(WorkflowLabels, self._wait(self._calls.hold(workflow_id, **options)))
 
     def go_on(self, workflow_id: str, **options: Any) -> WorkflowLabels:
-        """See ReleaseCalls.go_on."""
+        """See `ReleaseCalls.go_on`."""
         return cast(WorkflowLabels, self._wait(self._calls.go_on(workflow_id, **options)))
 
     def rollback(self, workflow_id: str, **options: Any) -> WorkflowLabels:
-        """See ReleaseCalls.rollback."""
+        """See `ReleaseCalls.rollback`."""
         return cast(WorkflowLabels, self._wait(self._calls.rollback(workflow_id, **options)))
 
     def set_label(self, name: str, label: str, **options: Any) -> WorkflowLabels:
-        """See ReleaseCalls.set_label."""
+        """See `ReleaseCalls.set_label`."""
         return cast(WorkflowLabels, self._wait(self._calls.set_label(name, label, **options)))
 
     def delete_label(self, workflow_id: str, label: str, **options: Any) -> WorkflowLabels:
-        """See ReleaseCalls.delete_label."""
+        """See `ReleaseCalls.delete_label`."""
         return cast(WorkflowLabels, self._wait(self._calls.delete_label(workflow_id, label, **options)))
 
     def use(self, workflow_id: str) -> VersionUsage:
-        """See ReleaseCalls.use."""
+        """See `ReleaseCalls.use`."""
         return cast(VersionUsage, self._wait(self._calls.use(workflow_id)))
 
     def compatibility(self, workflow_id: str, **options: Any) -> Compatibility:
-        """See ReleaseCalls.compatibility."""
+        """See `ReleaseCalls.compatibility`."""
         return cast(Compatibility, self._wait(self._calls.compatibility(workflow_id, **options)))
 
 

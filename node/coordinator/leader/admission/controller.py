@@ -1,15 +1,18 @@
-"""Who is let in when much is there already: starts stop first, then signals; completions go on from a reserve.
+"""Admission control: under load, the leader rejects starts first and signals later.
 
-    bytes held  0 ─────────── state_bytes_max ──── + half of reserve_bytes ──── + reserve_bytes
-    starts      taken         │ refused
-    signals     taken         │ taken              │ refused
-    dispatch    goes on       │ goes on            │ goes on                    │ one task at a time
-    reports, cancels, membership: always taken
+Running executions continue to make progress, using a memory reserve.
 
-A dispatch books room for its report in the reserve, as much as reports had of late; what is held, booked and waiting to
-be logged stays below the end of the reserve. One task at a time is handed out even then: only what ends makes room.
+    state size  0 ─────────── state_bytes_max ──── + half of reserve_bytes ──── + reserve_bytes
+    starts      accepted      │ rejected
+    signals     accepted      │ accepted           │ rejected
+    dispatch    continues     │ continues          │ continues                  │ one task at a time
+    reports, cancellations, membership changes: always accepted
 
-Limits exist for the whole and for each tenant; a refusal names the one that was met. Pure but for what it reads.
+Each dispatched task reserves space for its report, based on the size of recent reports. The state, these reservations
+and the pending commands together stay within the reserve. When it is exhausted, one task at a time is still dispatched,
+because only executions that end free memory.
+
+There are cluster-wide and per-tenant limits, and an error names the one that was reached. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from node.coordinator.state.state import State
 from node.errors import Overloaded
 
 REPORT_BYTES_FIRST: Final = 1024
-_REPORT_SHARE: Final = 0.05  # of a new report in the mean
+_REPORT_SHARE: Final = 0.05  # Weight of a new report in the moving average.
 _RETRY_AFTER_S: Final = {
     "tasks_queued_max": 2.0,
     "tasks_queued_per_tenant_max": 2.0,
@@ -35,56 +38,59 @@ _NO_QUOTA: Final = Quota()
 
 
 def _effective_limit(own: int | None, default: int) -> int:
-    """A tenant's own limit counts, if it has one."""
+    """Return the tenant's own limit if it has one, otherwise the default."""
     return default if own is None else own
 
 
 class SchedulerLoad(Protocol):
-    """What admission needs of the scheduler."""
+    """The scheduler's counters that admission control reads."""
 
     def __len__(self) -> int:
-        """Attempts that wait for a worker."""
+        """Return the number of attempts that wait for a worker."""
         ...
 
     def waiting_of(self, tenant: str) -> int:
-        """Of these, one tenant's."""
+        """Return the number of the tenant's attempts that wait for a worker."""
         ...
 
     @property
     def running(self) -> int:
-        """Attempts that are out."""
+        """The number of dispatched attempts."""
         ...
 
 
 class ProposalInbox(Protocol):
-    """What admission needs of the leader: what waits to be logged."""
+    """Counters of the commands that wait to be appended to the log."""
 
     far_requests: int
-    """Those of a whole round trip to another region: proposed, and not applied yet."""
+    """Requests that are proposed but not yet applied, because they wait for a round trip to another region."""
 
     @property
     def inbox_commands(self) -> int:
-        """How many commands."""
+        """The number of pending commands."""
         ...
 
     @property
     def inbox_bytes(self) -> int:
-        """About their bytes."""
+        """The approximate size of the pending commands."""
         ...
 
 
 class AdmissionController:
-    """Decides on starts, signals and hand-outs. Counts what it refuses."""
+    """Admits or rejects starts and signals, throttles dispatch, and counts the rejections."""
 
     def __init__(self, settings: Settings, inbox: ProposalInbox, scheduler: SchedulerLoad) -> None:
         self._settings = settings
         self._inbox = inbox
         self._scheduler = scheduler
         self._report_bytes = float(REPORT_BYTES_FIRST)
-        self.refused: dict[str, int] = {}  # by limit
+        self.refused: dict[str, int] = {}  # Keyed by the name of the limit.
 
     def start_refusal(self, state: State, tenant: str, unwritten: int) -> Overloaded | None:
-        """Why no start of this tenant can be taken now. `unwritten`: ended executions that history.db has not."""
+        """Return and count the error that rejects a start of this tenant, or None if it is admitted.
+
+        `unwritten` is the number of ended executions that are not in history.db yet.
+        """
         refusal = self.cluster_refusal(state, unwritten) or self.tenant_refusal(state, tenant)
         return refusal and self._count(refusal)
 
@@ -136,7 +142,7 @@ class AdmissionController:
         return None
 
     def signal_refusal(self, state: State) -> Overloaded | None:
-        """Why no signal can be taken now: later than no start can."""
+        """Return and count the error that rejects a signal, if any. Signals have higher limits than starts."""
         settings, inbox = self._settings, self._inbox
         held = state.held + inbox.inbox_bytes
         limit = settings.state_bytes_max + settings.reserve_bytes // 2
@@ -148,16 +154,16 @@ class AdmissionController:
         return None
 
     def record_report_size(self, size: int) -> None:
-        """A report of so many bytes has come."""
+        """Update the moving average of report sizes."""
         self._report_bytes += (size - self._report_bytes) * _REPORT_SHARE
 
     @property
     def reserved_bytes(self) -> float:
-        """For the reports of what runs."""
+        """The space that is reserved for the reports of running attempts."""
         return self._scheduler.running * self._report_bytes
 
     def dispatch_allowance(self, state: State) -> int | None:
-        """How many tasks may be handed out now; None: as many as there is room for at the workers."""
+        """Return how many tasks may be dispatched now, or None if only worker capacity limits them."""
         settings = self._settings
         end = settings.state_bytes_max + settings.reserve_bytes
         left = end - state.held - self._inbox.inbox_bytes - self.reserved_bytes
@@ -175,7 +181,7 @@ class AdmissionController:
         )
 
     def stats(self, state: State) -> dict[str, Any]:
-        """How full everything is: {limit: {used, max}}; what was refused by each limit; tenants with most."""
+        """Return the usage of each limit, the rejections per limit, and the tenants with the most executions."""
         settings, inbox = self._settings, self._inbox
         used = {
             "executions_live_max": (len(state.executions), settings.executions_live_max),

@@ -185,7 +185,7 @@ class DeferredStarts:
         state, kind = self._state(), subject.partition(":")[0]
         if subject in ("", NODE_SUBJECT):
             return None
-        # The login counts as recent. Rounding the time up lets `Rights` reuse its cached decisions.
+        # The login counts as recent. Rounding the time up lets `Authorizer` reuse its cached decisions.
         login_at = (self._clock.wall() // DECISION_TTL_S + 1) * DECISION_TTL_S
         caller = Caller(subject, tenant, _UNKNOWN, _METHODS.get(kind, "none"), login_at=login_at)
         if kind == "token":
@@ -195,9 +195,8 @@ class DeferredStarts:
             if token.above_until > self._cluster_clock.now():
                 return None
             return replace(caller, role=token.role, everywhere=token.tenant == ALL_TENANTS)
-        if not subject.startswith(
-            EXTERNAL_LOGIN_PREFIXES
-        ):  # This is the local credential, or an API without authentication.
+        # This is the local credential, or an API without authentication.
+        if not subject.startswith(EXTERNAL_LOGIN_PREFIXES):
             return replace(caller, role=ROLES[-1], everywhere=True)
         if (row := PRINCIPALS.of(state).get((tenant, subject))) is not None:
             caller = replace(

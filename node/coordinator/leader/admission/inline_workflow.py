@@ -1,5 +1,8 @@
-"""What a workflow is taken for that comes with its start. Its steps have the rights of a registered one only where
-whoever starts it could have had them anyway: by starting that one, or by registering this one in its place."""
+"""Determines the identity of an inline workflow, whose definition is sent with its start request.
+
+Its steps get the permissions of a registered workflow only if the caller could have obtained them anyway, by starting
+that workflow or by registering this definition in its place.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ if TYPE_CHECKING:
 def inline_workflow_identity(
     coordinator: Coordinator, request: StartRequest, compiled: CompiledDefinition
 ) -> tuple[str, int | None]:
-    """(workflow id, version) of its execution. Without a version it is `inline` to the rules about steps."""
+    """Return the execution's (workflow id, version). Without a version, step rules treat the workflow as `inline`."""
     state, tenant, own = coordinator.replica.state, request.tenant, compiled.workflow_id
     if state.rights.texts and coordinator.leader.dispatcher.sandbox_rules.actions(state.rights, tenant):
         found = _registered_identity(coordinator, request, compiled)
@@ -40,7 +43,7 @@ def inline_workflow_identity(
 def _registered_identity(
     coordinator: Coordinator, request: StartRequest, compiled: CompiledDefinition
 ) -> tuple[str, int] | None:
-    """Where rules speak of steps: the version that it is word for word, or the workflow that it is a draft of."""
+    """Return the identical registered version, or the workflow that this is a draft of, if the caller may use it."""
     tenant, draft_of = request.tenant, request.draft_of
     id = draft_of or compiled.workflow_id
     version = _version_of(coordinator, tenant, id, compiled.plan)
@@ -59,11 +62,11 @@ def _registered_identity(
 def _may_without_approval(
     coordinator: Coordinator, request: StartRequest, permission: Permission, id: str
 ) -> bool:
-    """Alone and at once: an agreement that was given to this call is none for that workflow."""
+    """Return whether the caller has the permission alone. An approval of this request does not cover that workflow."""
     caller = request.by
     if caller is None:
         return False
-    alone = replace(caller, agreed=(), signers=())  # what is sent along is signed by nobody
+    alone = replace(caller, agreed=(), signers=())  # An inline workflow is never signed.
     return coordinator.authorizer.verdict(alone, permission, PolicyResource("Workflow", id)).answer == "yes"
 
 

@@ -1,4 +1,4 @@
-"""Starts on the side of the leader: a request is checked, becomes a command, and its answer a view."""
+"""Starts executions: validates each request, proposes its command, and returns the execution's view."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ if TYPE_CHECKING:
 async def start(
     coordinator: Coordinator, requests: Sequence[StartRequest], *, wait_s: float = 0.0
 ) -> list[ExecutionView | ThaiyyalError]:
-    """See Engine. Raises nothing for a single request's trouble: that is its answer."""
+    """Start executions (see `Engine`). The error of a single request is returned as its result, and is not raised."""
     try:
         release_client = coordinator.let_in(requests, wait_s)
     except Overloaded as refusal:
@@ -82,18 +82,20 @@ async def start(
 def admit_waiting_client(
     coordinator: Coordinator, requests: Sequence[StartRequest], wait_s: float
 ) -> Callable[[], None]:
-    """Before a start whose client may wait; call the answer when it waits no more. Raises Overloaded when it would wait
-    behind too much (waits.py)."""
+    """Admit a client that may wait for its result, and return the function to call when it stops waiting.
+
+    Raises Overloaded if the client would wait behind too much work (see waiting_clients.py).
+    """
     plan = _known_plan(coordinator, requests[0]) if wait_s > 0 and len(requests) == 1 else None
     definition = coordinator.replica.state.definitions.get(plan) if plan is not None else None
-    if definition is None:  # nobody waits, it is a batch, or nothing of the kind has run of late
+    if definition is None:  # No wait, a batch, or a workflow that has not run recently.
         return _release_nothing
     now, cluster_time = coordinator.clock.monotonic(), coordinator.cluster_clock.now()
     return coordinator._leader.waiting_clients.admit(definition.program.queue_names, now, cluster_time)
 
 
 def _release_nothing() -> None:
-    """Such a start is queued whatever is there."""
+    """Do nothing. This is the release function of a start that is not counted as a waiting client."""
 
 
 def _known_plan(coordinator: Coordinator, request: StartRequest) -> bytes | None:
@@ -137,9 +139,8 @@ async def _start_result(
                 view = _as_deduplicated(view)
             return view
         if type(result) is CommandRefused and result.code == "definition_unknown":
-            return await _start_again(
-                coordinator, request, wait_s
-            )  # it was dropped while the start was on its way
+            # The definition was dropped before the start was applied.
+            return await _start_again(coordinator, request, wait_s)
     except ThaiyyalError as error:
         result = error
     coordinator._counts["refused"] += 1
@@ -207,9 +208,8 @@ async def _submit_start(
         or request.marks is not None
         or request.extra_classification is not None
         or coordinator.replica.state.marks
-        or (
-            draw != NO_DRAW and coordinator.replica.state.vault.has_class_keys
-        )  # the other version may have marks
+        # The release's other version may be classified.
+        or (draw != NO_DRAW and coordinator.replica.state.vault.has_class_keys)
     ):
         named = request.workflow_id or request.draft_of or compiled.workflow_id
         if label:
@@ -280,9 +280,9 @@ async def _submit_start(
 def _bind_inputs(
     coordinator: Coordinator, request: StartRequest, compiled: CompiledDefinition, drawn_by: str
 ) -> tuple[bytes | None, list[str] | None]:
-    """(inputs with their defaults, keys of the policies). Raises RequestInvalid."""
+    """Return the inputs with their defaults, and the values of the policy keys. Raises RequestInvalid."""
     inputs = request.inputs
-    if request.refused:  # it competes for nothing
+    if request.refused:  # A start with rejected inputs competes for nothing.
         return inputs, [""] * len(key_expressions(compiled.control)) or None
     keys: list[str] | None = None
     if compiled.bind is not None:
@@ -295,7 +295,7 @@ def _bind_inputs(
     if expressions and request.keys is not None:
         if request.failed_keys and has_failed_key(expressions, request.failed_keys, request.inputs, inputs):
             raise RequestInvalid("a key of the workflow's policies fails", code=KEY_FAILED)
-        requested = (*expressions, drawn_by) if drawn_by else expressions  # its sender remembers just these
+        requested = (*expressions, drawn_by) if drawn_by else expressions  # The sender caches exactly these.
         keys = require_supplied_keys(requested, request.keys, request.inputs, inputs)[: len(expressions)]
     elif expressions:
         try:
@@ -310,8 +310,11 @@ def _bind_inputs(
 async def _count_refused(
     coordinator: Coordinator, request: StartRequest, workflow_id: str, version: int | None, drawn_by: str
 ) -> None:
-    """A refused start leaves no execution that the judge could see. What both versions refuse is its sender's fault.
-    Raises RequestInvalid to ask the sender of sealed inputs for the keys of the old version."""
+    """Count a start that only a release's new version rejects, since canary analysis sees no execution for it.
+
+    Inputs that both versions reject are the sender's fault. Raises RequestInvalid to request the old version's keys
+    from the sender of encrypted inputs.
+    """
     key = key_of(request.tenant, workflow_id)
     workflow = coordinator.state.workflows.get(key)
     if (
@@ -335,8 +338,10 @@ async def _count_refused(
 def _choose_version(
     state: State, request: StartRequest, workflow_id: str
 ) -> tuple[ResolvedVersion, int, str]:
-    """(version, draw, the expression that gave that). Raises NotFound; RequestInvalid to ask the sender of sealed
-    inputs for the key."""
+    """Return the version to start, the draw that routed it during a release, and the expression behind the draw.
+
+    Raises NotFound, or RequestInvalid to request the routing key from the sender of encrypted inputs.
+    """
     workflow = state.workflows.get(key_of(request.tenant, workflow_id))
     release = workflow.release_of(request.version) if workflow and state.workflows.releasing else None
     draw, drawn_by = NO_DRAW, ""
@@ -356,8 +361,11 @@ def _choose_version(
 
 
 def may_create_tokens(coordinator: Coordinator, caller: Caller | None) -> bool:
-    """May whoever starts something make API tokens, by their role, a rule or a grant? Then they can be several logins,
-    which matters to approvals (run/counting.py)."""
+    """Return whether a role, rule or grant lets the caller create API tokens.
+
+    Such a caller can act under several logins, which matters for approvals (see
+    node/coordinator/run/approvals/approval_quorum.py).
+    """
     if caller is None or not caller.role or coordinator.cluster_level() < 5:
         return False
     if permits(caller, Permission.ACCESS):
@@ -370,13 +378,16 @@ def may_create_tokens(coordinator: Coordinator, caller: Caller | None) -> bool:
 
 
 def _normalize_key(coordinator: Coordinator, tenant: str, key: str) -> str:
-    """Without quotes. Nodes of feature level 1 know the key with them, and so do the starts that they have let in."""
+    """Unquote an idempotency key. The quotes stay at feature level 1, and for keys that were stored with them."""
     state = coordinator.replica.state
     return key if state.level < 2 or (tenant, key) in state.dedupe else plain_key(key)
 
 
 async def _check_repeated(coordinator: Coordinator, request: StartRequest, id: str) -> None:
-    """A node that does not know of a workflow's marks yet makes another digest of the same inputs."""
+    """Reject a repeated start from a node that does not know the workflow's classification yet.
+
+    That node computes a different digest for the same inputs.
+    """
     state = coordinator.replica.state
     if request.marks is None:
         with suppress(NotFound):
@@ -392,8 +403,11 @@ async def _check_repeated(coordinator: Coordinator, request: StartRequest, id: s
 def _submit_repeated(
     coordinator: Coordinator, call: PendingCall, slot: int, request: StartRequest, digest: bytes
 ) -> None:
-    """A start whose key is known, so that it needs no definition. If the key is forgotten until then, the answer is
-    that the definition is not known, and the start begins anew."""
+    """Propose a start whose idempotency key is known, so that it needs no definition.
+
+    If the key expires before the command is applied, the result is `definition_unknown`, and the start is retried in
+    full.
+    """
     command = c.Start(
         request.execution_id,
         b"",
@@ -413,13 +427,13 @@ def _submit_repeated(
 
 
 def _workflow_fingerprint(request: StartRequest, compiled: CompiledDefinition) -> bytes:
-    """What stands for a workflow when its start is repeated: a newer package may have come in between."""
+    """Return a hash of the workflow that stays the same for a repeated start, even if a newer package was added."""
     is_pinned_here = compiled.control.packages and request.workflow is not None
     return hashlib.sha256(request.workflow or b"").digest() if is_pinned_here else compiled.plan
 
 
 def _digest(request: StartRequest, plan: bytes, inputs: bytes | None) -> bytes:
-    """Of what an idempotency key stands for: the workflow and its inputs."""
+    """Return the digest of the workflow and inputs that is stored with an idempotency key."""
     if request.workflow_id is not None:
         return digest_by_name(request, request.digest or request.inputs)
     return hashlib.sha256(plan + (request.digest or inputs or b"")).digest()[:16]

@@ -1,18 +1,20 @@
-"""Whether a client that waits for the result of its start is let in while others wait already.
+"""Admission control for clients that wait for the result of their start.
 
-Work that nobody waits for may queue, 100,000 executions long. A client that waits is served badly by that: at three
-times what the workers take, each second of overload would add two to everybody's wait. So it is let in
+Work that nobody waits for may form a queue of 100,000 executions. That serves a waiting client badly: at three times
+the workers' throughput, each second of overload would add two seconds to every wait. Such a client is therefore
+admitted only in these cases:
 
-- when its queues' workers are given more tasks at once than such clients are under way: its task goes right to one;
-- when nothing of these queues waits here, and a worker has room beside what is on its way through the log: then those
-  under way wait for something else, a timer or a signal;
-- in a burst: when nobody was refused for CALM_S and either fewer than `clients_waiting_min` are under way, or nothing
-  has waited for longer than BURST_S, or those under way get fewer: then a pause of the machine is being made up for.
+- The workers of its queues accept more tasks at once than there are waiting clients, so its task is dispatched
+  immediately.
+- These queues are empty, and the workers have capacity beyond the pending commands. The other clients are then waiting
+  for something else, such as a timer or a signal.
+- The load is a burst. Nobody was rejected for `CALM_S`, and either fewer than `clients_waiting_min` clients wait, no
+  task has waited longer than `BURST_S`, or the number of clients is falling, as it does after a pause of the machine.
 
-What workers are given at once (ahead.py) is what they run within some 50 ms, or one task more than they have runners.
-So the wait of who is let in is bounded by the tasks' own time, and nothing has to be set for it.
+A worker's prefetch window (scheduling/prefetch.py) holds about 50 ms of work, or one task more than it has runners. An
+admitted client's wait is therefore bounded by the duration of the tasks, without any tuning.
 
-Starts in a batch are bulk: they queue, also when their client waits. Pure but for what it reads of scheduler and log.
+Batch starts are bulk work, and are queued even if their client waits. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -26,25 +28,25 @@ from node.errors import Overloaded
 LIMIT: Final = "clients_waiting_min"
 CALM_S: Final = 1.0
 BURST_S: Final = 0.03
-"""As in CoDel: a queue that is gone after so long is a burst."""
+"""A queue that drains within this time is a burst, as in CoDel."""
 TREND_S: Final = 0.1
-"""One that stands longer is too much work, unless fewer are under way than so long before."""
+"""A longer-lasting queue means overload, unless the number of waiting clients has fallen over this interval."""
 STEEP_GROWTH_FACTOR: Final = 1.25
-"""If so many times as many are under way, that is known after BURST_S."""
+"""If the number of clients grows by this factor, overload is detected after only `BURST_S`."""
 LONG_QUEUE_FACTOR: Final = 2
-"""So many times what the workers are given at once is a long line."""
+"""A queue counts as long at this multiple of the workers' capacity."""
 CAPACITY_TTL_S: Final = 0.01
-"""The room at the workers is counted anew after so long: it costs a look at each of them."""
+"""How long the workers' capacity is cached, because computing it visits every worker."""
 IDLE_MAX: Final = 256
-"""Sets of queues that are remembered without clients."""
+"""The number of client groups at which the empty ones are dropped."""
 
 
 class PendingCommands(Protocol):
-    """What is on its way through the log."""
+    """The proposer's count of pending commands."""
 
     @property
     def commands_pending(self) -> int:
-        """Not applied yet."""
+        """The number of commands that are not applied yet."""
         ...
 
 
@@ -58,12 +60,12 @@ class _ClientGroup:
         self.refused_at = float("-inf")
         self.capacity = 0
         self.capacity_at = float("-inf")
-        self.counted = 0  # under way at `counted_at`; 0: nothing has waited for long
+        self.counted = 0  # Clients at `counted_at`, or 0 if no task has waited long.
         self.counted_at = 0.0
         self.is_too_much = False
 
     def is_standing_queue(self, wait_s: float, now: float) -> bool:
-        """Whether the queue, in which something has waited for `wait_s`, is there to stay."""
+        """Return whether the queue is persistent rather than a burst. `wait_s` is the wait of its oldest task."""
         if wait_s < BURST_S:
             self.counted, self.is_too_much = 0, False
         elif not self.counted:
@@ -74,16 +76,20 @@ class _ClientGroup:
         return self.is_too_much
 
     def _is_steep(self) -> bool:
-        """Long, too: the starts of a pause come in over several turns of the loop, and short ones are soon done."""
+        """Return whether the queue is both growing fast and long.
+
+        Growth alone is not enough: after a pause, starts arrive over several loop iterations, and short ones finish
+        quickly.
+        """
         return self.waiting > max(STEEP_GROWTH_FACTOR * self.counted, LONG_QUEUE_FACTOR * self.capacity)
 
     def leave(self) -> None:
-        """One of them waits no more."""
+        """Record that a client has stopped waiting."""
         self.waiting -= 1
 
 
 class WaitingClients:
-    """Owner of the counts of one leader. Times are monotonic, those of tasks cluster time."""
+    """Counts and admits the leader's waiting clients. Task ages use cluster time, and other times are monotonic."""
 
     def __init__(
         self,
@@ -92,7 +98,7 @@ class WaitingClients:
         clients_waiting_min: int,
         refused: dict[str, int],
     ) -> None:
-        """`refused`: counts by limit."""
+        """Count rejections in `refused`, which is keyed by the name of the limit."""
         self._commands = commands
         self._scheduler = scheduler
         self._min = clients_waiting_min
@@ -100,7 +106,7 @@ class WaitingClients:
         self._refused = refused
 
     def admit(self, queues: frozenset[str], now: float, cluster_time: float) -> Callable[[], None]:
-        """One more; call the answer when it waits no more. Raises Overloaded."""
+        """Admit a client, and return the function to call when it stops waiting. Raises Overloaded."""
         group = self._groups.get(queues)
         if group is None:
             if len(self._groups) >= IDLE_MAX:

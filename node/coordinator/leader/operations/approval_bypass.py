@@ -1,7 +1,7 @@
-"""A breakpoint, or a pause, reaches steps before they have begun. Beside an approval that would be a way around it.
+"""Prevents users from bypassing an approval by skipping or editing a paused step.
 
-A step *asks* if it is an approval, or a loop or a `sub_workflow` that may come to one: in some version of what it
-starts, however deep.
+Breakpoints and pauses give access to steps before they start. A step *needs approval* if it is an approval, or if it is
+a loop or `sub_workflow` that may reach one, at any depth and in any version of the workflows that it starts.
 """
 
 from __future__ import annotations
@@ -26,9 +26,14 @@ if TYPE_CHECKING:
 def check_skip(
     state: State, x: Execution, step: int, path: tuple[int, ...], *, by_admin: bool = False
 ) -> None:
-    """Raises Conflict for a step that has not begun, if it would start what asks: there is no child yet by whose
-    approvers the skip could be judged. An admin may, unless it has stopped at a breakpoint. And for a held one that
-    chooses a port, or feeds another step of its task, where a step of its execution asks, or of one above."""
+    """Raise Conflict if skipping the step could bypass an approval.
+
+    One case is a step that has not started and would start a workflow with an approval. There is no child yet whose
+    approvers could authorize the skip. An admin may skip such a step, unless it is paused at a breakpoint.
+
+    The other case is a step at a breakpoint that chooses a port or feeds another step of its task, if any step of its
+    execution or of an ancestor needs approval.
+    """
     program = state.definitions[x.plan].program
     segment, id = program.segment_of(step), program.plan.step_ids[step]
     scope = scope_at(x, program, segment, path)
@@ -55,7 +60,7 @@ def check_skip(
 
 
 def check_no_downstream_approval(state: State, x: Execution, step: int) -> None:
-    """Of a held step whose input is to be edited. Raises Conflict if it asks, or one that its result may reach."""
+    """Raise Conflict if the paused step that is being edited, or a step that its result may reach, needs approval."""
     plan = state.definitions[x.plan].plan
     cannot = f"the input of step {plan.step_ids[step]} cannot be edited"
     if plan.step_types[step] == APPROVAL:
@@ -73,8 +78,12 @@ def check_no_downstream_approval(state: State, x: Execution, step: int) -> None:
 
 
 async def check_edit(leader: Coordinator, x: Execution, step: int, path: tuple[int, ...]) -> None:
-    """Raises Conflict as `check_none_ahead`, and if an approval was decided: outside of loops, in a round around the
-    step, or so in an execution that waits for this one. Whoever has decided did so for what the steps would get."""
+    """Raise Conflict if editing the step's input could bypass or invalidate an approval.
+
+    In addition to `check_no_downstream_approval`, this looks for a decided approval outside loops or in an iteration
+    that encloses the step, in this execution and its ancestors. The approver decided on the basis of the original
+    inputs.
+    """
     state = leader.state
     check_no_downstream_approval(state, x, step)
     id = state.definitions[x.plan].plan.step_ids[step]
@@ -94,21 +103,21 @@ def _execution_suffix(each: Execution, x: Execution) -> str:
 def _with_ancestors(
     state: State, x: Execution, path: tuple[int, ...]
 ) -> Iterator[tuple[Execution, tuple[int, ...]]]:
-    """This one and the live executions above it, each with the round in which the one below was started."""
+    """Yield the execution and its live ancestors, each with the loop path at which it started its child."""
     yield x, path
     if x.parent is not None and x.parent.id in state.executions:
         yield from _with_ancestors(state, state.executions[x.parent.id], x.parent.path)
 
 
 def _waiting_for(program: Program, x: Execution, child: str) -> list[int]:
-    """The step that gets the result of this child, if one still does."""
+    """Return the step that waits for this child's result, as a list that is empty if none does."""
     attempts = [attempt for scope in scopes_of(x) for attempt in scope.attempts.values()]
     waiting = [each for each in attempts if each.stage == Stage.CHILD and each.name == child]
     return [program.segments[each.segment].steps[0] for each in waiting]
 
 
 def _reachable_steps(program: Program, step: int) -> set[str]:
-    """The step and what follows it. From a loop's body a result reaches later rounds, and what follows the loop."""
+    """Return the step and all steps downstream. In a loop, these include later iterations and the steps after it."""
     while body := program.scope_of[program.segment_of(step)]:
         step = program.segments[program.loop_of[body]].steps[0]
     return _with_bodies(program, [step, *program.downstream_steps(step)])
@@ -125,7 +134,7 @@ def _with_bodies(program: Program, steps: Iterable[int]) -> set[str]:
 
 
 def _step_needing_approval(state: State, x: Execution, steps: set[str]) -> str:
-    """One of these that is an approval, or starts what has one; "": none."""
+    """Return one of the steps that is an approval or starts a workflow with one, or ""."""
     plan = state.definitions[x.plan].plan
     types = zip(plan.step_ids, plan.step_types, strict=True)
     return next(
@@ -134,7 +143,7 @@ def _step_needing_approval(state: State, x: Execution, steps: set[str]) -> str:
 
 
 def _step_with_child_approval(state: State, x: Execution, steps: set[str]) -> str:
-    """One of these that starts what has an approval; "": none."""
+    """Return one of the steps that starts a workflow with an approval, or ""."""
     pending = [(child.step, child) for child in _children(state.definitions[x.plan]) if child.step in steps]
     seen: set[bytes] = set()
     while pending:
@@ -154,7 +163,9 @@ def _children(definition: StoredDefinition) -> list[ChildWorkflow]:
 
 
 def _plans_of(state: State, tenant: str, child: ChildWorkflow) -> set[bytes]:
-    """A computed name may be that of any workflow that begins so."""
+    """Return the plans of all versions that the child may run. A computed name matches any workflow with
+    its prefix.
+    """
     names = [child.name]
     if child.name is None:
         names = [id for owner, id in map(name_of, state.workflows) if owner == tenant and child.may_be(id)]
@@ -163,10 +174,10 @@ def _plans_of(state: State, tenant: str, child: ChildWorkflow) -> set[bytes]:
 
 
 async def _decided_approval_in_scope(leader: Coordinator, x: Execution, path: tuple[int, ...]) -> str:
-    """The step that is, or holds, such an approval; "": none."""
+    """Return a step in the enclosing scopes that is or contains a decided approval, or ""."""
     program = leader.state.definitions[x.plan].program
     ids = program.plan.step_ids
-    for approval in x.closed or ():  # also one whose task has not reported its result yet
+    for approval in x.closed or ():  # Includes approvals whose task has not reported yet.
         if approval.status == DECIDED and approval.path == path[: len(approval.path)]:
             return ids[program.segments[approval.segment].steps[0]]
     enclosing = [scope for scope in scopes_of(x) if scope.path == path[: len(scope.path)]]

@@ -1,6 +1,6 @@
-"""The question of an approval on the side of the leader: as somebody sees it, and what they may say about it.
+"""Shows an approval request to a caller, and handles delegation, requests for clarification and replies.
 
-Part of the coordinator, in a file of its own: it uses the coordinator's parts.
+This module is part of the coordinator and uses its private members.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 
 
 class ApprovalMessageView(Struct, frozen=True, array_like=True):
-    """See `asked.Talk`."""
+    """One message in the discussion of an approval. See `Talk`."""
 
     kind: str
     at: float
@@ -58,7 +58,7 @@ class ApprovalMessageView(Struct, frozen=True, array_like=True):
 
 
 class ApprovalRequestView(Struct, frozen=True, array_like=True, kw_only=True):
-    """A question that is open, or was. `why_not`: whoever asks may not answer it; "": they may."""
+    """An open or closed approval request. `why_not` explains why the caller cannot decide it, or is "" if they can."""
 
     execution_id: str
     tenant: str
@@ -66,25 +66,26 @@ class ApprovalRequestView(Struct, frozen=True, array_like=True, kw_only=True):
     step: str
     path: tuple[int, ...]
     signal: str
-    status: str  # see state/asked.py
+    status: str  # See node/coordinator/state/executions/approval_request.py.
     title: Value
     text: Value
-    names: tuple[str, ...]  # of `values`, which it shows
+    names: tuple[str, ...]  # The names of the displayed `values`.
     values: list[Value]
-    form: Plain  # JSON: the declarations by name
+    form: Plain  # The field declarations by name, as JSON.
     choices: tuple[str, ...]
     link: bool
     since: float
-    until: float  # 0: it has no time limit
+    until: float  # 0 if there is no time limit.
     closed_at: float
-    approvers: list[str]  # none: whoever may send signals
+    approvers: list[str]  # If empty, anyone who may send signals can decide.
     needed: int
-    outcome: Value  # the decision, which has `decisions` where several decide; or these alone; or null
+    # The decision, or null. With several approvers it includes `decisions`, or so far consists only of those.
+    outcome: Value
     talk: list[ApprovalMessageView]
     why_not: str
     may_reply: bool
-    payloads: tuple[str, ...] = ()  # names of those in what it shows, and in its answers
-    is_marked: bool = False  # its execution is
+    payloads: tuple[str, ...] = ()  # Payloads referenced by the displayed values and the decisions.
+    is_marked: bool = False  # Whether the execution has classified data.
 
 
 class _FoundApproval(NamedTuple):
@@ -97,7 +98,7 @@ class _FoundApproval(NamedTuple):
 async def read_approval_request(
     leader: Coordinator, id: str, step: str, path: tuple[int, ...]
 ) -> ApprovalRequestView:
-    """For who may read its execution, and for those whom it concerns. Raises NotFound for everybody else, too."""
+    """Return the request to its participants and to readers of its execution. Raises NotFound for anyone else."""
     caller = current_caller()
     with acting_as(None):
         x, plan = await leader.live_or_ended(id)
@@ -208,13 +209,13 @@ async def _why_cannot_decide(
 
 
 def may_eventually(leader: Coordinator, caller: Caller, permission: Permission, x: Execution) -> bool:
-    """May the caller do that to this execution: now, when others agree, or after a fresh login?"""
+    """Return whether the caller has the permission now, or would have it after an approval or a fresh login."""
     verdict = leader.authorizer.verdict(caller, permission, workflow_of(x.workflow_id))
     return verdict.answer != "no" or verdict.max_age_s is not None
 
 
 def may_reply(leader: Coordinator, caller: Caller, x: Execution, request: ApprovalRequest) -> bool:
-    """Of an open question: does it wait for a word of this caller?"""
+    """Return whether the open approval request waits for a reply from this caller."""
     return (
         request.pending_clarification is not None
         and _is_initiator(x, caller)
@@ -229,7 +230,7 @@ def _is_initiator(x: Execution, caller: Caller | None) -> bool:
 def _is_participant(
     leader: Coordinator, caller: Caller, found: _FoundApproval, view: ApprovalRequestView
 ) -> bool:
-    """Whoever may answer it, or could have, and whoever was asked back."""
+    """Return whether the caller is or was a possible approver, or was asked for clarification."""
     if may_decide(view.approvers, caller) and may_eventually(leader, caller, Permission.OPERATE, found.x):
         return True
     was_asked_back = any(talk.kind == CLARIFICATION_REQUESTED for talk in found.request.talk)
@@ -243,8 +244,10 @@ def _is_participant(
 async def post_approval_message(
     leader: Coordinator, id: str, at: StepLocation, *, kind: str, to: str, text: bytes | None, key: str
 ) -> None:
-    """Hand on, ask back or reply; durable when it returns. Raises NotFound, Conflict, and RequestInvalid for whoever
-    may not."""
+    """Delegate an approval, ask for clarification, or reply. The message is durable on return.
+
+    Raises NotFound, Conflict, or RequestInvalid if the caller is not allowed to do this.
+    """
     step, path = at
     await leader.read_barrier()
     x, plan = await leader.live_or_ended(id)
@@ -278,7 +281,7 @@ async def post_approval_message(
 async def _check_delegate(
     leader: Coordinator, x: Execution, each: SignalStep, attempt: Attempt, to: str
 ) -> None:
-    """Raises RequestInvalid where a question could not be answered by `to`, or would get more votes by that."""
+    """Raise RequestInvalid if `to` could not decide the approval, or if delegating would add a vote."""
     deciders, votes, problem = each.deciders, votes_of(attempt), ""
     has_several = deciders is not None and deciders.needed > 1
 

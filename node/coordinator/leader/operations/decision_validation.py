@@ -1,6 +1,7 @@
-"""Answers to an approval, as the leader checks them: a signal's payload, or a value in the place of its result. Pure.
+"""Validates approval decisions, which arrive as a signal's payload or as a replacement for the step's result.
 
-Values are open here, and what is big in them is a reference, of which the type alone is known.
+The values are not encrypted here. Their large parts are references, of which only the type is known. This module does
+no I/O.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _IS_REFERENCE_PROBLEM: Final = "it is the name of a payload, or too big for a de
 
 
 def check_decision(each: SignalStep, name: str, payload: bytes) -> None:
-    """Raises RequestInvalid for a signal that decides nothing there."""
+    """Raise RequestInvalid if the signal's payload is not a valid decision for the approval."""
     problem: str | None
     problems: list[Problem] = []
     try:
@@ -51,8 +52,11 @@ def check_decision(each: SignalStep, name: str, payload: bytes) -> None:
 
 
 def to_approval_result(each: SignalStep, value: bytes) -> bytes:
-    """A value in the place of the result of an approval with a form or choices is an answer to it, or says that the
-    time was over; it gets the fields that the steps behind it count on. Raises RequestInvalid."""
+    """Validate a value that replaces an approval's result, and add the fields that downstream steps expect.
+
+    This applies only to an approval with a form or choices. Raises RequestInvalid unless the value is a valid decision
+    or a timeout result.
+    """
     asks = each.asks
     if asks is None or not asks.has_form_or_choices:
         return value

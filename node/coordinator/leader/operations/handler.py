@@ -1,6 +1,6 @@
-"""Operations on the side of the leader: a request becomes a command, and its answer a view.
+"""Turns operator requests (pause, resume, terminate, retry, skip, fork) into commands.
 
-Part of the coordinator, in a file of its own: it uses the coordinator's parts.
+This module is part of the coordinator and uses its private members.
 """
 
 from __future__ import annotations
@@ -46,14 +46,16 @@ if TYPE_CHECKING:
 
 
 class OperationHandler:
-    """Carries out what operators ask. `_reviving`: executions whose record is on its way back into the state."""
+    """Executes operations on executions. `_reviving` holds the ended executions that are being restored to
+    the state.
+    """
 
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
         self._reviving: set[str] = set()
 
     async def execute(self, id: str, operation: Operation, key: str) -> ExecutionView:
-        """See Coordinator.operate."""
+        """Execute the operation, and return the execution's view. See `Coordinator.operate`."""
         (by, claimed_by), reason = self._coordinator.caller_names(operation.by), operation.reason
         command: c.Command
         match operation:
@@ -80,16 +82,18 @@ class OperationHandler:
             raise Conflict(f"execution {id} is {ended.status} already") from None
         return self._coordinator._view(x)
 
-    # ---- retry ------------------------------------------------------------------------------------------------
+    # ---- Retry ---------------------------------------------------------------------------------------------
 
     async def _revive(self, id: str, operation: RetryOperation | SkipOperation, key: str) -> ExecutionView:
-        """Bring a failed execution back, with a value for a step that failed if it is one to be skipped."""
+        """Restore a failed execution to the state. A skip also supplies the result of the failed step."""
         with self.holding_record(id):
             return await self._revive_locked(id, operation, key)
 
     @contextmanager
     def holding_record(self, id: str) -> Iterator[None]:
-        """For one at a time, from reading the record of an ended execution until what is made of it is applied."""
+        """Lock an ended execution's record, from reading it until the resulting command is applied. Raises
+        Conflict.
+        """
         if id in self._reviving:
             raise Conflict(f"execution {id} is being retried or resealed; try again")
         self._reviving.add(id)
@@ -163,7 +167,7 @@ class OperationHandler:
             raise refusal
 
     async def _propose(self, command: c.Command, source: Execution, plan: ControlPlan, size: int) -> Any:
-        """Propose it, with the definition of `source` when that is not in the state."""
+        """Propose the command, preceded by the definition of `source` if that is not in the state."""
         if size > self._coordinator.settings.value_bytes_max:
             raise TooLarge(f"execution {source.id} holds {size} bytes (limit value_bytes_max)")
         first = await definition_to_restore(self._coordinator, source, plan)
@@ -177,13 +181,13 @@ class OperationHandler:
             raise NotFound(f"the workflow has no step {name!r}")
         return plan.step_ids.index(name)
 
-    # ---- skip -------------------------------------------------------------------------------------------------
+    # ---- Skip ----------------------------------------------------------------------------------------------
 
     def _as_skip(self, command: c.SkipStep | c.Revive, operation: SkipOperation) -> c.Command:
         return as_intervention(command, f"step {operation.step}", self._coordinator.cluster_level())
 
     async def _skip(self, id: str, operation: SkipOperation, key: str) -> ExecutionView:
-        """A step that runs is not skipped: it is first taken out of the ready queues, so that it does not start."""
+        """Skip a step that is not running. It is first removed from the ready queues, so that it cannot start."""
         x = self._coordinator.replica.state.executions.get(id)
         if x is None:
             return await self._revive(id, operation, key)
@@ -224,7 +228,7 @@ class OperationHandler:
         try:
             x = await self._coordinator.propose(command, size=len(value) + len(by) + len(reason))
         except NotFound:
-            return await self._revive(id, operation, key)  # it has ended meanwhile
+            return await self._revive(id, operation, key)  # The execution has ended in the meantime.
         finally:
             if taken is not None:
                 leader.put_back(taken)

@@ -1,4 +1,4 @@
-"""Values that people give in the place of an input or a result."""
+"""Validates values that users supply in place of a step's input or result."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from node.values.references import ReferenceInvalid
 
 
 def check_replacement_value(value: bytes, bytes_max: int) -> None:
-    """Raises RequestInvalid."""
+    """Raise RequestInvalid if the value is too large, cannot be decoded, or looks like a caught error."""
     if len(value) > bytes_max:
         raise RequestInvalid(f"the value has {len(value)} bytes (limit value_bytes_max)", status=400)
     try:

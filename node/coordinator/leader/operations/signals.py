@@ -1,10 +1,12 @@
-"""Signals on the side of the leader: each is judged before it is proposed, so that its sender hears what is wrong.
+"""Validates signals before they are proposed, so that the sender learns of any problem.
 
-Nobody waits for it: refused, with what does wait. It is for an approval: only a decision of somebody who may decide
-gets into the log, with the login that it is of. Which steps wait, and which may yet, can change before the command is
-applied: then it counts for nothing there, and is judged anew (`commands.Signal`).
+A signal that no step will wait for is rejected, with a list of the expected signals. A signal for an approval is logged
+only if it is a valid decision by an approver, and it then carries their login.
 
-Part of the coordinator, in a file of its own: it uses the coordinator's parts.
+The steps that wait, or may still wait, can change before the command is applied. The command then has no effect, and
+the signal is validated again (see `commands.Signal`).
+
+This module is part of the coordinator and uses its private members.
 """
 
 from __future__ import annotations
@@ -62,21 +64,21 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 TRIES_MAX: Final = 20
-"""Of a signal whose steps go on while it is on its way into the log."""
+"""Maximum number of tries for a signal whose execution keeps advancing before the signal is applied."""
 cached_definitions_max: Final = 10_000
-"""Definitions of which it is remembered what their steps wait for: some hundred bytes each."""
+"""Maximum number of definitions whose expected signals are cached, at a few hundred bytes each."""
 StepLocation = tuple[str, tuple[int, ...]]
 """The id of a step, and its loop path."""
 
 
 class SignalEncryptor(Protocol):
-    """See node.values.sealing."""
+    """Encrypts a value. See node.values.encryption."""
 
     def encrypt(self, value: bytes) -> bytes: ...
 
 
 class SignalEncryption(Protocol):
-    """What is needed of `cluster.payloads.opening.Opening`, to read decisions of tenants whose values are sealed."""
+    """The part of `Opening` that is needed to read the decisions of tenants with encrypted values."""
 
     async def encryptor_for_new(self, tenant: str | None = None) -> SignalEncryptor | None: ...
 
@@ -88,7 +90,7 @@ class SignalEncryption(Protocol):
 
 
 class ClassifiedName(str):
-    """An approver who was computed of marked values. Callers get `sealed`, or its mask."""
+    """An approver's name that was computed from classified values. Callers get only `encrypted`, or its mask."""
 
     __slots__ = ("encrypted",)
     encrypted: str
@@ -101,12 +103,12 @@ class ClassifiedName(str):
 
 
 def approvers_for_callers(approvers: Sequence[str]) -> list[str]:
-    """Each of these once, the marked ones sealed again."""
+    """Return the distinct approvers, with classified names in their encrypted form."""
     return [name.encrypted if isinstance(name, ClassifiedName) else name for name in dict.fromkeys(approvers)]
 
 
 class _ValidatedSignal(NamedTuple):
-    """What may go into the log."""
+    """A signal that is ready to be proposed."""
 
     payload: bytes
     to: WaitingAttemptKey | None
@@ -119,11 +121,11 @@ class SignalHandler:
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
         self.encryption: SignalEncryption | None = None
-        """None: nothing is sealed here."""
+        """Access to the encryption keys, or None if this node encrypts nothing."""
         self._awaited_cache: dict[bytes, tuple[SignalStep, ...] | None] = {}
 
     def awaited(self, plan: bytes) -> tuple[SignalStep, ...] | None:
-        """What the steps of a definition wait for; None when it cannot be told."""
+        """Return the signals that a definition's steps wait for, or None if they cannot be determined."""
         if plan not in self._awaited_cache:
             definition = self._coordinator.replica.state.definitions.get(plan)
             if definition is None:
@@ -132,19 +134,19 @@ class SignalHandler:
         return self._awaited_cache[plan]
 
     def cache_awaited(self, program: Program, payload: bytes) -> None:
-        """For `awaited`, also of a definition that the state has not got yet."""
+        """Fill the cache of `awaited` for a definition, which need not be in the state yet."""
         if len(self._awaited_cache) >= cached_definitions_max:
             self._awaited_cache.clear()
         self._awaited_cache[program.plan.hash] = signal_steps_in(program, payload)
 
     def receivers(self, x: Execution, plan: ControlPlan, name: str) -> Sequence[str]:
-        """Ids of the steps that may take a signal."""
+        """Return the ids of the steps that may receive the signal."""
         awaited = self.awaited(x.plan)
         return (
             plan.step_ids if awaited is None else [each.step for each in awaited if each.may_wait_for(name)]
         )
 
-    # ---- signals ----------------------------------------------------------------------------------------------
+    # ---- Signals -------------------------------------------------------------------------------------------
 
     async def send(
         self,
@@ -156,13 +158,15 @@ class SignalHandler:
         *,
         require_path: bool = False,
     ) -> ExecutionView:
-        """Hand an encoded value to the step that waits for `name`; durable when it returns, kept until a step waits. A
-        repetition under the same key changes nothing. `at`: it is for this step and loop path alone, and not kept.
-        With `require_path` and no `at`, an approval in a loop accepts the signal only in its first round, and only
-        while no other round is waiting.
+        """Send an encoded value to the step that waits for signal `name`. The signal is durable on return.
 
-        Raises NotFound; Conflict when the execution has ended or is ending; Overloaded; RequestInvalid when no step
-        will wait for it, and when it is to decide an approval and does not, or may not."""
+        It is buffered until a step waits, and repeating it with the same key has no effect. With `at`, it is only for
+        that step and loop path, and is not buffered. With `require_path` and no `at`, an approval in a loop accepts the
+        signal only in its first round, and only while no other round is waiting.
+
+        Raises NotFound, Overloaded, or Conflict if the execution has ended or is ending. Raises RequestInvalid if no
+        step will wait for the signal, or if it is an invalid or unauthorized decision.
+        """
         refusal: ThaiyyalError = Conflict(f"what waits for signal {name} changes all the time: send it again")
         is_current = False
         rounds: Collection[StepLocation] | None = () if require_path and at is None else None
@@ -179,7 +183,7 @@ class SignalHandler:
             except (NotFound, Conflict, RequestInvalid):
                 if is_current:
                     raise
-                await self._coordinator.read_barrier()  # what was acknowledged may not be known here yet
+                await self._coordinator.read_barrier()  # This replica may lack an acknowledged write.
                 is_current = True
                 continue
             by = resolve_actor()[0] if self._coordinator.cluster_level() >= 2 else ""
@@ -203,12 +207,12 @@ class SignalHandler:
         return {_round_of(program, scope, attempt) for scope, attempt in waiting_for(x, name)}
 
     def _view_with_signal(self, x: Execution, name: str) -> ExecutionView:
-        """The execution, and what has become of a signal that it has."""
+        """Return the execution's view, including whether the signal was delivered or is buffered."""
         waits = sorted(awaited_now(x))[:names_shown_max]
         return replace(self._coordinator._view(x), signal=SignalView(name not in (x.signals or {}), waits))
 
     async def _send_to_ended(self, id: str, key: str | None) -> ExecutionView:
-        """The execution has ended. Whoever repeats what it has taken is told so."""
+        """Acknowledge a repeated signal that the ended execution had received. Raises Conflict for a new one."""
         x, plan = await self._coordinator._ended(id)
         if key is not None and (key in (x.signal_ids or {}) or _has_taken(x, key)):
             return replace(view_of(x, plan, nobody_runs), signal=SignalView(True, []))
@@ -293,11 +297,11 @@ class SignalHandler:
         *,
         is_placed: bool,
     ) -> _ValidatedSignal:
-        """For the first of these steps that takes it from whoever sends it."""
+        """Address the signal to the first of these waiting steps that accepts it from the caller."""
         has_level = self._coordinator.replica.state.level >= 2
         others: list[str] = []
         refusal: ThaiyyalError | None = None
-        decisions: dict[int, bytes] = {}  # in a loop thousands may wait for it
+        decisions: dict[int, bytes] = {}  # Cached, because thousands of loop iterations may wait.
         for (scope, attempt), each in places:
             to = waiting_attempt_key(scope, attempt) if has_level else None
             if each is None or each.type != APPROVAL:
@@ -312,14 +316,16 @@ class SignalHandler:
             except (Conflict, RequestInvalid) as error:
                 refusal = error  # another step may wait for the same signal
             if not has_level:
-                break  # the first one gets the signal, whoever else waits
+                break  # At this feature level, the first step always gets the signal.
         raise refusal or _not_an_approver_error(name, others)
 
     async def check_approver(
         self, x: Execution, each: SignalStep, attempt: Attempt, *, is_placed: bool
     ) -> None:
-        """Raises RequestInvalid if whoever asks may not decide this approval, which waits; Conflict if they have.
-        `is_placed`: they mean this one question, and no other with its signal."""
+        """Raise RequestInvalid if the caller may not decide this waiting approval, or Conflict if they already have.
+
+        `is_placed` means that the caller addresses exactly this request, and no other with the same signal name.
+        """
         name = attempt.name or ""
         if _is_via_signed_link(each, name) and is_placed:
             return
@@ -332,15 +338,17 @@ class SignalHandler:
             self._check_vote(x, name, each.deciders, await self.decrypt_approvers(x, named), attempt)
 
     def approvers(self, x: Execution, attempt: Attempt) -> list[str]:
-        """Who may decide a step that waits, sealed for some tenants. Nobody in particular: whoever may send signals."""
+        """Return a waiting step's approvers, which may be encrypted. If empty, anyone who may send signals
+        can decide.
+        """
         return current_approvers(self.awaited_by(x, attempt), attempt.approvers, attempt.asked)
 
     def awaited_by(self, x: Execution, attempt: Attempt) -> SignalStep | None:
-        """What the definition says of a step that waits."""
+        """Return the definition's description of a waiting step."""
         return next((each for each in self.awaited(x.plan) or () if each.segment == attempt.segment), None)
 
     async def decrypt_approvers(self, x: Execution, approvers: list[str]) -> list[str]:
-        """Opened, for the node itself to compare."""
+        """Decrypt the approvers' names, for comparison within the node only."""
         with acting_as(None):
             decrypted = (
                 approvers if self.encryption is None else await self.encryption.texts(approvers, x.tenant)
@@ -353,14 +361,17 @@ class SignalHandler:
             for name, stored in pairs
         ]
 
-    # ---- values in the place of results -----------------------------------------------------------------------
+    # ---- Replacement results -------------------------------------------------------------------------------
 
     async def prepare_replacement_result(
         self, x: Execution, program: Program, step: int, value: bytes, path: tuple[int, ...] = ()
     ) -> bytes:
-        """A value that is to take the place of a step's result. That of an approval says who has decided: only who may
-        decide gives one, or an admin, and it has their login. Nor does anybody else give that of a loop or a
-        sub-workflow, which would pass over the approvals in it. Where several decide, nobody does so alone."""
+        """Authorize a value that replaces a step's result, and return it in the form that is stored.
+
+        An approval's result is a decision. Only an approver or an admin may supply it, and it records their login. The
+        same people may replace the result of a loop or sub-workflow that contains approvals. If an approval needs
+        several approvers, nobody can replace its result alone.
+        """
         if program.plan.step_types[step] != APPROVAL:
             segment = program.segment_of(step)
             if step == program.segments[segment].steps[0]:
@@ -377,7 +388,7 @@ class SignalHandler:
             scope = None if x.status else scope_at(x, program, approval.segment, path)
             attempt = scope.attempts.get(approval.segment) if scope is not None else None
             if attempt is not None and (approvers is not None or attempt.approvers is not None):
-                # computed ones are kept while it waits; deputies may have come in
+                # Computed approvers are stored while the step waits, and deputies may have been added.
                 approvers = tuple(await self.decrypt_approvers(x, self.approvers(x, attempt)))
             if approvers is None or not may_decide(approvers, caller):
                 raise _not_an_approver_error(f"approval {approval.step}", [*(approvers or ()), "admins"])
@@ -391,7 +402,7 @@ class SignalHandler:
     async def _check_nested_approvals(
         self, x: Execution, program: Program, segment: int, path: tuple[int, ...]
     ) -> None:
-        """Raises RequestInvalid if whoever asks may not decide an approval in this loop, or in its child."""
+        """Raise RequestInvalid if the caller may not decide an approval in this loop or child execution."""
         if program.segments[segment].body is not None and APPROVAL in program.plan.step_types:
             for each in (
                 self.awaited(x.plan)
@@ -426,8 +437,7 @@ class SignalHandler:
     def _check_may_bypass(
         self, x: Execution, step: str, deciders: ApproverRequirements | None, approvers: Sequence[str] | None
     ) -> None:
-        """Raises RequestInvalid if whoever asks may not decide this approval. `approvers` None: nobody can tell before
-        it waits."""
+        """Raise RequestInvalid if the caller may not decide this approval. `approvers` is None if not computed yet."""
         self._check_alone(x, step, deciders, approvers)
         caller = current_caller()
         if not _is_admin(caller) and (approvers is None or not may_decide(approvers, caller)):
@@ -436,7 +446,7 @@ class SignalHandler:
     def _check_alone(
         self, x: Execution, step: str, deciders: ApproverRequirements | None, approvers: Sequence[str] | None
     ) -> None:
-        """Raises RequestInvalid if whoever asks is not enough to decide this approval, whatever role they have."""
+        """Raise RequestInvalid if the caller cannot decide this approval alone, regardless of their role."""
         if deciders is None:
             return
         if deciders.needed > 1:
@@ -455,7 +465,7 @@ class SignalHandler:
         approvers: Sequence[str],
         attempt: Attempt | None,
     ) -> None:
-        """Raises RequestInvalid if whoever asks may not be one of those who decide, Conflict if they have already."""
+        """Raise RequestInvalid if the caller's vote would not count, or Conflict if they have already voted."""
         caller = current_caller()
         if caller is None or not caller.role:
             why = (
@@ -473,7 +483,9 @@ class SignalHandler:
             raise RequestInvalid(text, code="not_an_approver", status=403)
 
     def token_objection(self, caller: Caller, approvers: Sequence[str]) -> VoteObjection | None:
-        """Where it matters who is somebody else: a token that a person has made may be that person once more."""
+        """Object to a user-created token that is not a listed approver, because its creator could vote
+        twice with it.
+        """
         token = self._coordinator.authorizer.token_of(caller.subject)
         if token is None or not token.external_creator or login_of(caller.subject) in approvers:
             return None
@@ -486,8 +498,10 @@ class SignalHandler:
     async def check_fork(
         self, origin: Execution, fork: Execution, program: Program, results: Collection[str]
     ) -> None:
-        """Raises Conflict when an approval would stand for something else than what was decided: other inputs, or
-        another result of a step that does not follow it."""
+        """Raise Conflict if the fork would reuse an approval for something other than what was decided.
+
+        That is the case if the inputs differ, or the result of a step that is not downstream of the approval.
+        """
         ids = program.plan.step_ids
         has_other_inputs = fork.context != origin.context
         if not has_other_inputs and not results:
@@ -506,7 +520,7 @@ class SignalHandler:
                 )
 
     async def was_decided(self, x: Execution, program: Program, step: int, value: bytes) -> bool:
-        """Has somebody decided this step, or one that it holds: of its loop, of a sub-workflow?"""
+        """Return whether the step is a decided approval, or a loop or sub-workflow that may contain one."""
         type_, segment = program.plan.step_types[step], program.segment_of(step)
         has_body = program.segments[segment].body is not None and program.segments[segment].steps[0] == step
         if type_ not in (APPROVAL, "sub_workflow") and not has_body:
@@ -521,7 +535,7 @@ class SignalHandler:
             return True
         starts_others = any(types[s] == "sub_workflow" for k in inside for s in program.segments[k].steps)
         if starts_others and any(is_progress_entry(entry) for entry in x.journal):
-            return True  # a loop was summed up: nobody knows any more which executions were started in it
+            return True  # A loop's history was summarized, so its children are unknown.
         texts = [
             e.text or "" for e in x.journal if e.kind == EntryKind.WAITING and e.segment in {segment, *inside}
         ]
@@ -532,30 +546,33 @@ class SignalHandler:
             try:
                 child, plan = await self._coordinator.live_or_ended(id)
             except NotFound:
-                continue  # not kept any more
+                continue  # The child is no longer stored.
             if APPROVAL in plan.step_types:
                 return True
             inner = Program(plan)
             for each, output in child.outputs.items():
                 if await self.was_decided(child, inner, each, output):
                     return True
-        if starts_others and x.origin is not None:  # a fork has the result of the loop, and not its history
+        if starts_others and x.origin is not None:  # A fork inherits the loop's result, but not its history.
             with contextlib.suppress(NotFound):
                 origin, plan = await self._coordinator.live_or_ended(x.origin)
                 if plan.hash != program.plan.hash:
-                    return True  # one of them has migrated since: its loop may have been another
+                    return True  # One of them was migrated, so the loop may have differed.
                 return await self.was_decided(origin, program, step, value)
         return False
 
     async def _decrypt(self, x: Execution, value: bytes) -> bytes:
-        with acting_as(None):  # nothing of it goes to whoever asks
+        with acting_as(None):  # The plaintext is never returned to the caller.
             return value if self.encryption is None else (await self.encryption.values([value], x.tenant))[0]
 
     async def encrypt_classified(
         self, x: Execution, plan: ControlPlan, steps: Sequence[str] | None, value: bytes
     ) -> bytes:
-        """A value for these steps (`marking.entry_of`). The node that took it has sealed it, unless that had not heard
-        yet that its tenant marks anything."""
+        """Encrypt a value with the data classes of these steps, unless that was done (see `inbound_encryption_for`).
+
+        The node that received the request normally encrypts it, but may not have known yet that the tenant classifies
+        data.
+        """
         encryptor = (
             await self._class_encryptor(x, plan, steps)
             if x.key_rows and not may_contain_classified(value)
@@ -593,13 +610,16 @@ class SignalHandler:
     async def _prepare_decision(
         self, x: Execution, name: str, payload: bytes, steps: Sequence[SignalStep]
     ) -> bytes:
-        """The payload as these approvals get it: with the login that it is of, which is not sealed where replicas count
-        it. Raises RequestInvalid for what decides nothing."""
+        """Return the payload for these approvals, with the caller's login added. Raises RequestInvalid if it is
+        invalid.
+
+        The login stays unencrypted if the replicas need it to count votes.
+        """
         plan = self._coordinator.replica.state.definitions[x.plan].plan
         class_encryptor = await self._class_encryptor(x, plan, [each.step for each in steps])
         plain = await self._decrypt(x, payload)
         for each in steps:
-            _is_via_signed_link(each, name)  # a stranger learns nothing of a form that is not for them
+            _is_via_signed_link(each, name)  # Check first, so that errors do not reveal the form.
             check_decision(each, name, plain)
         decision, in_part = with_decider(plain, resolve_actor()[0]), any(each.deciders for each in steps)
         return await (
@@ -645,7 +665,7 @@ def _unambiguous(
 
 
 def _is_via_signed_link(each: SignalStep, name: str) -> bool:
-    """Is it by a link to a question that takes one? Raises RequestInvalid where that has not said so."""
+    """Return whether the caller uses a signed link. Raises RequestInvalid if the approval does not allow that."""
     caller = current_caller()
     if caller is None or caller.method != "link" or each.asks is None:
         return False
@@ -656,20 +676,20 @@ def _is_via_signed_link(each: SignalStep, name: str) -> bool:
 
 
 def _check_not_migrated(x: Execution, program: Program) -> None:
-    """After a wait."""
+    """Raise Conflict if the execution was migrated during an `await`."""
     if x.plan != program.plan.hash:
         raise Conflict(f"execution {x.id} has migrated meanwhile: send the signal again")
 
 
 def _has_taken(x: Execution, key: str) -> bool:
-    """Does the history have a signal under this key?"""
+    """Return whether the history contains a signal with this idempotency key."""
     return any(
         entry.kind == EntryKind.OPERATION and operation_of(entry).get("_key") == key for entry in x.journal
     )
 
 
 def _check_early(each: SignalStep, name: str) -> None:
-    """Raises RequestInvalid if whoever asks may not decide a step that does not wait yet, or nobody can tell."""
+    """Raise RequestInvalid unless the caller is known to be an approver of a step that does not wait yet."""
     if each.approvers is None:
         text = (
             f"signal {name} was not taken: who may decide step {each.step} is computed when it begins to wait, and it "
@@ -685,7 +705,7 @@ def _is_admin(caller: Caller | None) -> bool:
 
 
 class _NotAnApprover(RequestInvalid):
-    """Whoever asks is none of these approvers."""
+    """The caller is not one of the approvers."""
 
     def __init__(self, name: str, approvers: Sequence[str]) -> None:
         super().__init__(_not_an_approver_error(name, approvers).message, code="not_an_approver", status=403)

@@ -1,8 +1,7 @@
-"""What the leader has of the times that a workflow's executions and steps usually take.
+"""Caches the historical durations of workflows and their steps on the leader.
 
-They come from the tables of analytics, by a part that runs beside the leader (features/optimizing/expecting). Nobody
-waits for that: who asks gets what is here, and what is missing or old is fetched behind the answer. Nothing is
-replicated, and nothing is fetched that nobody has asked for.
+A background service (node/features/optimizer/estimates) fetches them from the analytics tables, and only on demand. A
+lookup never waits: it returns what is cached, and requests a fetch if that is missing or stale. Nothing is replicated.
 """
 
 from __future__ import annotations
@@ -23,22 +22,24 @@ if TYPE_CHECKING:
 
 usual_workflows_max: Final = 1000
 usual_bytes_max: Final = 8 * 1024 * 1024
-"""The leader has the usual times of so many versions of workflows, in so many bytes when they are encoded; those that
-were asked for least lately go."""
+"""Limits on the number of cached workflow versions and their encoded size. The least recently used are evicted."""
 usual_wanted_max: Final = 100
-"""Versions that wait for their times; a further one is noted when it is asked for again."""
+"""Maximum number of pending fetches. A further request is dropped until the next lookup repeats it."""
 
 
 class DurationDetail(IntEnum):
-    """What an asker can go by, each with those before it. The tables are asked only where they can tell that much."""
+    """The statistics that a caller can use. Each member includes those before it.
+
+    The analytics tables are queried only if they have enough data for the requested detail.
+    """
 
     RUNS = 0
-    STEPS = 1  # also where few executions have ended
-    TYPES = 2  # also where none has
+    STEPS = 1  # Useful even if few executions have ended.
+    TYPES = 2  # Useful even if none has ended.
 
 
 class DurationKey(NamedTuple):
-    """Whose times. A plan says which steps go to a worker together, and these have their times together."""
+    """Identifies a set of durations. It includes the plan, because steps that run as one task are timed together."""
 
     tenant: str
     workflow: str
@@ -47,8 +48,11 @@ class DurationKey(NamedTuple):
 
 
 class DurationStats(Struct, frozen=True, array_like=True):
-    """All by the last step of a task. `tasks`: in a runner. `waits`: for a signal or a child. `types`: of all the
-    tenant's workflows, for steps that have no times of their own. `executions`: how many have told this."""
+    """The historical durations of one workflow version, keyed by the last step of each task.
+
+    `tasks` holds times in a runner, and `waits` times waiting for a signal or a child. `types` covers all of the
+    tenant's workflows, as a fallback for steps without data. `executions` is the sample size.
+    """
 
     runs: RunSample = field(default_factory=RunSample)
     tasks: StepStatistics = field(default_factory=StepStatistics)
@@ -58,8 +62,12 @@ class DurationStats(Struct, frozen=True, array_like=True):
 
 
 class CachedDurations(Struct):
-    """`size`: in bytes. `old_at`: cluster time. `mark`: by which the fetcher sees that nothing has happened since.
-    `is_partial`: the tables were behind, or have not answered. `at`: when they were asked."""
+    """A cache entry.
+
+    `size` is in bytes, `at` is the time of the query, and `old_at` is the cluster time at which the entry becomes
+    stale. `change_token` lets the fetcher detect that nothing has changed. `is_partial` means that the tables were
+    lagging or did not respond.
+    """
 
     usual: DurationStats
     size: int
@@ -71,14 +79,14 @@ class CachedDurations(Struct):
 
 
 def duration_key_of(x: Execution) -> DurationKey | None:
-    """None: nothing tells which earlier executions were like it."""
+    """Return the execution's cache key, or None if it has no workflow id or is a test run."""
     if not x.workflow_id or (x.tags and is_test_run(x.workflow_id, x.tags)):
         return None
     return DurationKey(x.tenant, x.workflow_id, x.workflow_version, x.plan)
 
 
 class DurationCache:
-    """Owner of what was fetched, and of what is wanted. What it has stays true when another node leads."""
+    """Holds the fetched durations and the pending fetch requests. Its entries stay valid across leadership changes."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
@@ -91,13 +99,13 @@ class DurationCache:
     def get(
         self, x: Execution, use: DurationDetail = DurationDetail.RUNS, *, fetch: bool = True
     ) -> DurationStats | None:
-        """At once."""
+        """Return the cached durations, if any. With `fetch`, request them if they are missing or stale."""
         subject = duration_key_of(x)
         if subject is None:
             return None
         entry = self.entries.pop(subject, None)
         if entry is not None:
-            self.entries[subject] = entry  # at the end: used last
+            self.entries[subject] = entry  # Most recently used last.
         is_old = entry is None or entry.old_at <= self._now() or use > entry.use
         if fetch and is_old and (subject in self._requested or len(self._requested) < usual_wanted_max):
             self._requested[subject] = max(use, self._requested.get(subject, use))
@@ -105,8 +113,10 @@ class DurationCache:
         return None if entry is None else entry.usual
 
     async def next_requests(self, count_max: int) -> dict[DurationKey, DurationDetail]:
-        """As soon as there are any: the one that has waited longest and others of its tenant.
-        They stay wanted until they are put, or given up."""
+        """Wait for fetch requests, and return the oldest one together with others of its tenant.
+
+        They remain pending until `put` or `drop_request` is called.
+        """
         while not self._requested:
             self._has_requests.clear()
             await self._has_requests.wait()
@@ -114,11 +124,11 @@ class DurationCache:
         return dict([each for each in self._requested.items() if each[0].tenant == tenant][:count_max])
 
     def drop_request(self, subject: DurationKey) -> None:
-        """Until somebody asks again."""
+        """Drop a pending fetch request. A later lookup may renew it."""
         self._requested.pop(subject, None)
 
     def put(self, subject: DurationKey, entry: CachedDurations) -> None:
-        """In place of what was here."""
+        """Store or replace an entry, and evict others if the cache is full."""
         self.drop_request(subject)
         self._drop(subject)
         self.entries[subject] = entry

@@ -1,7 +1,8 @@
-"""When something under way is expected to end, by its usual times. Every range holds 80 of 100, in cluster time.
+"""Estimates when running executions and tasks will end, from their historical durations.
 
-Reads of an execution, schedules and budgets ask `Expectations.end_of`; drains and hedging ask `times_of` a task.
-None of them waits, and each gets None where next to nothing is known. Starting and running an execution asks nothing.
+Every range is an 80% prediction interval in cluster time. Reads of an execution, schedules and budgets use
+`EtaEstimator.end_of`. Drains and hedging use `times_of`. Neither blocks, and both return None if there is too little
+data. Starting and running an execution needs no estimate.
 """
 
 from __future__ import annotations
@@ -39,25 +40,27 @@ log = logging.getLogger(__name__)
 _T = TypeVar("_T")
 
 EtaRange = tuple[float, float]
-"""The earliest and the latest."""
+"""The earliest and the latest expected time."""
 
 FETCH_AGE_MIN_S: Final = 0.5
-"""Nothing is fetched for the sake of what is younger: it may well have ended before that is here."""
+"""Statistics are not fetched for anything younger than this, because it may end before they arrive."""
 expectations_per_s_max: Final = 20
 expectations_at_once_max: Final = 30
-"""Expected ends that the leader works out, 2 to 6 ms each; further answers go without one."""
+"""The burst limit for computing ETAs, which take 2 to 6 ms each. Further responses have no ETA."""
 _TIME_SHARE_MAX: Final = 0.1
-"""Where they take longer, as on a busy machine, it works out as many as take this part of its time."""
+"""The largest share of the leader's time that ETAs may take. This lowers the rate on a busy machine."""
 expected_tasks_max: Final = 200
-"""Of a node that drains: with more, it is not told when it will be empty."""
+"""A draining node with more tasks than this gets no ETA."""
 _CACHED_MAX: Final = 1000
 _CACHE_TTL_SHARE: Final = 0.02
 _CACHE_TTL_RANGE_S: Final = (0.5, 10.0)
-"""While nothing happens, a range is told again for this part of the time that is left; that there is none, of the time
-that has passed."""
-_HORIZON_S: Final = 10 * 366 * 86_400.0  # no history tells of what lies beyond
+"""The shortest and longest time for which an ETA is cached while nothing changes.
+
+Within this range, the TTL is `_CACHE_TTL_SHARE` of the remaining time, or of the elapsed time if there is no ETA.
+"""
+_HORIZON_S: Final = 10 * 366 * 86_400.0  # No history supports a longer prediction.
 _TAIL: Final = 0.1
-_SLOWER_SAMPLES_MIN: Final = 5  # attempts that took longer than one under way has so far
+_SLOWER_SAMPLES_MIN: Final = 5  # Past attempts that took longer than the running one so far.
 _PAUSED_STAGES: Final = frozenset({Stage.HELD, Stage.DEAD, Stage.BREAKPOINT, Stage.BREAKER})
 _TO_RUN: Final = frozenset({Stage.QUEUED, Stage.ACTIVE})
 
@@ -69,7 +72,7 @@ class _CachedEta(NamedTuple):
 
 
 class EtaEstimator:
-    """Of one leader."""
+    """Computes, caches and rate-limits the leader's ETAs."""
 
     def __init__(self, leader: Leader) -> None:
         self._leader = leader
@@ -78,10 +81,15 @@ class EtaEstimator:
         self._tokens = float(expectations_at_once_max)
         self._refilled_at = 0.0
         self.has_rules = _has_no_rules
-        """Of a tenant: then one who may read a workflow need not know the times of others."""
+        """Returns whether a tenant has access rules. If so, one workflow's readers do not get the durations
+        of others.
+        """
 
     def end_of(self, x: Execution, wall: float) -> EtaRange | None:
-        """None also for one that has ended, is ending, or is held until somebody acts. `wall`: the time of day."""
+        """Return the execution's ETA. `wall` is the current wall-clock time.
+
+        Returns None if the ETA is unknown, or if the execution has ended, is ending, or is blocked until someone acts.
+        """
         leader = self._leader
         if x.status or not leader.is_leading or _is_stopped(x):
             return None
@@ -100,7 +108,7 @@ class EtaEstimator:
     def times_of(
         self, ready: ReadyAttempt, *, fetch: bool = True, by_size: bool = True
     ) -> DurationQuantiles | None:
-        """Of its task in a runner: with an input of about that size, else of its step. Never those of other steps."""
+        """Return the step's past run times, for inputs of a similar size if possible. Other steps are never used."""
         usual = self.durations.get(ready.execution, DurationDetail.STEPS, fetch=fetch)
         if usual is None:
             return None
@@ -112,8 +120,11 @@ class EtaEstimator:
     def longer_than(
         self, x: Execution, scope: Scope, attempt: Attempt
     ) -> tuple[float, DurationQuantiles] | None:
-        """The share of earlier ones that were over sooner than this, which runs or waits for a signal or a child. The
-        times may be those of its type, and then have to be told as that."""
+        """Return the share of past attempts that ended sooner than this one, and the durations it was compared with.
+
+        The attempt is running, or waits for a signal or a child. The durations may be those of its step type, and must
+        then be presented as such.
+        """
         return _or_none(lambda: self._longer_than(x, scope, attempt))
 
     def _longer_than(
@@ -140,7 +151,7 @@ class EtaEstimator:
         return None if times is None else (times.longer_than(open_s), times)
 
     def empty_at(self, worker_id: str, *, by: float | None = None) -> EtaRange | None:
-        """When the last of the tasks that a worker has will have ended. `by`: it is taken away then."""
+        """Return when the worker's last task is expected to end. `by` is the time at which the worker is removed."""
         worker = self._leader.scheduler.workers.get(worker_id)
         if worker is None or len(worker.running) > expected_tasks_max:
             return None
@@ -158,7 +169,9 @@ class EtaEstimator:
         )
 
     def ran_s(self, ready: ReadyAttempt) -> float:
-        """At most. Of what another leader has handed out it is only known since when it is ready."""
+        """Return an upper bound of the run time. If a previous leader dispatched it, count from when it
+        became ready.
+        """
         leader, attempt = self._leader, ready.attempt
         key = (ready.execution.id, attempt.segment, ready.scope.path, attempt.number)
         worker = leader.scheduler.worker_of(key)
@@ -168,7 +181,9 @@ class EtaEstimator:
     def _cached_or_compute(
         self, key: str, fingerprint: object, compute: Callable[[], EtaRange | None], *, age_s: float
     ) -> EtaRange | None:
-        """What was told a moment ago, if it `stands` as then; else `work`, if readers have any of their share left."""
+        """Return the cached ETA if it is fresh and its fingerprint matches. Otherwise compute it, within the rate
+        limit.
+        """
         now, cached = self._leader.cluster_time, self._cache.get(key)
         if cached is not None and cached.fingerprint == fingerprint and now < cached.until:
             return cached.end
@@ -193,7 +208,7 @@ class EtaEstimator:
 
 
 def _or_none(compute: Callable[[], _T | None]) -> _T | None:
-    """A read is worth more than its prediction."""
+    """Return the result of `compute`, or None if it raises. A failed prediction must not fail the read."""
     try:
         return compute()
     except Exception:
@@ -207,7 +222,7 @@ def _is_stopped(x: Execution) -> bool:
 
 
 def is_blocked(state: State, x: Execution) -> bool:
-    """How long it takes is up to somebody, or to something that no history tells of; the same for its children."""
+    """Return whether the execution or a child waits for an operator, or for something that history cannot predict."""
     if _is_stopped(x):
         return True
     queues = state.definitions[x.plan].program.queues
@@ -227,7 +242,7 @@ def is_blocked(state: State, x: Execution) -> bool:
 def expected_end(
     x: Execution, program: Program, usual: DurationStats, *, now: float, wall: float
 ) -> EtaRange | None:
-    """Pure. By the steps that are open, and for how long, and by those that have ended."""
+    """Estimate the execution's end from its finished steps and from how long the others have been running."""
     began_at, scheduled_at = _start_times(x)
     open, least_s = [], 0.0
     for attempt in sorted(x.attempts.values(), key=lambda each: scheduled_at.get(each.segment, now))[
@@ -251,8 +266,10 @@ def expected_end(
 
 
 def time_until_all_end(tasks: Sequence[tuple[DurationQuantiles, float]]) -> EtaRange | None:
-    """Pure. Seconds until all have ended, of (usual times, how long it has run). None: hardly any took as long as one
-    of them has."""
+    """Estimate the seconds until all tasks have ended, given (past durations, elapsed time) for each.
+
+    Returns None if a task has already run longer than almost all past ones.
+    """
     percentiles = [times.longer_than(ran_s) for times, ran_s in tasks]
     if any(
         (1 - share) * times.count < _SLOWER_SAMPLES_MIN
@@ -277,7 +294,7 @@ def time_until_all_end(tasks: Sequence[tuple[DurationQuantiles, float]]) -> EtaR
 
 
 def _start_times(x: Execution) -> tuple[float, dict[int, float]]:
-    """When it was accepted, or brought back by a retry; and when each task outside of loops had its first turn."""
+    """Return when the execution was accepted or last retried, and when each task outside loops was first scheduled."""
     began_at, scheduled_at = x.created_at, dict[int, float]()
     for entry in [entry for entry in x.journal if not entry.path]:
         if entry.kind == EntryKind.FINISHED:
@@ -299,7 +316,7 @@ def _open_step(x: Execution, program: Program, attempt: Attempt, for_s: float) -
 
 
 def is_open_ended(program: Program, segment: int) -> bool:
-    """A loop of which nobody knows beforehand how many rounds it has."""
+    """Return whether the segment is a loop whose number of iterations is not known in advance."""
     return program.plan.step_types[program.segments[segment].steps[0]] == "while_loop"
 
 

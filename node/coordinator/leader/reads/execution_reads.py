@@ -1,4 +1,4 @@
-"""What readers get: the live state, then what has just ended, then history.db."""
+"""Reads executions from the live state, then from those that have just ended, and then from history.db."""
 
 from __future__ import annotations
 
@@ -37,28 +37,28 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 _NO_NUMBER: Final = 1 << 62
-_EVENTS_AT_ONCE: Final = 2000  # of a history, between two turns of the loop
-_LIST_SLICE: Final = 1000  # executions that a list looks at in one turn of the loop: about 3 ms
+_EVENTS_AT_ONCE: Final = 2000  # History events expanded per event loop iteration.
+_LIST_SLICE: Final = 1000  # Executions scanned per event loop iteration, in about 3 ms.
 
 running_per_leader: Final[ContextVar[IsRunning | None]] = ContextVar("thaiyyal_said_to_run", default=None)
-"""For a read at a replica that does not lead: which attempts are with workers, by the leader's word."""
+"""The attempts that are at workers according to the leader. It is set for reads on a follower."""
 
 
 def view(coordinator: Coordinator, x: Execution, *, steps: bool = False) -> ExecutionView:
-    """Of a live execution, or one that has ended and is still in memory."""
+    """Return the view of an execution that is live, or has ended and is still in memory."""
     definition = coordinator.replica.state.definitions.get(x.plan)
     if definition is not None:
         plan = definition.plan
     else:
         ended = coordinator.stores.ended_in_memory(x.id)
-        if ended is None:  # its end, and that of its definition, came with a snapshot
+        if ended is None:  # A snapshot has removed the execution and its definition.
             raise OutcomeUnknown(f"this node was brought up to date; ask again for execution {x.id}")
         plan = ended.definition.plan
     return view_of(x, plan, nobody_runs if x.status else coordinator._is_running, steps=steps)
 
 
 def live_execution(coordinator: Coordinator, execution_id: str) -> Execution | None:
-    """None when it does not live. Raises NotFound for one of another tenant, as for one that never was."""
+    """Return the execution, or None if it is not live. Raises NotFound if it belongs to another tenant."""
     x = coordinator.replica.state.executions.get(execution_id)
     if x is not None:
         _check_access(coordinator, x)
@@ -66,13 +66,13 @@ def live_execution(coordinator: Coordinator, execution_id: str) -> Execution | N
 
 
 def _check_access(coordinator: Coordinator, x: Execution) -> None:
-    """Raises NotFound for one that is not there for the caller, and Forbidden for what he may not do to it."""
+    """Raise NotFound if the execution is hidden from the caller, or Forbidden if the action is not allowed."""
     caller = current_caller()
     if caller is None:
         return
     if caller.tenant != x.tenant:
         raise _not_found(x.id)
-    if not caller.asks:  # its tenant has no rules
+    if not caller.asks:  # The tenant has no access rules.
         return
     try:
         coordinator.authorizer.check_workflow(x.workflow_id)
@@ -81,7 +81,7 @@ def _check_access(coordinator: Coordinator, x: Execution) -> None:
 
 
 def _recheck_access(coordinator: Coordinator, x: Execution) -> None:
-    """For a stream: rules and roles may have changed since it began, and there may have been none then."""
+    """Authorize a stream again, because rules and roles may have changed or been added since it started."""
     caller = current_caller()
     if (
         caller is not None
@@ -98,24 +98,24 @@ def _not_found(execution_id: str) -> NotFound:
 
 
 async def any_view(coordinator: Coordinator, execution_id: str) -> ExecutionView:
-    """Of an execution, live or ended, as it is here."""
+    """Return this replica's view of a live or ended execution."""
     x = live_execution(coordinator, execution_id)
     return coordinator._view(x) if x is not None else await coordinator._ended_view(execution_id)
 
 
 async def any_execution(coordinator: Coordinator, execution_id: str) -> Execution:
-    """Live or ended."""
+    """Return a live or ended execution."""
     return (await coordinator.live_or_ended(execution_id))[0]
 
 
 async def ended_view(coordinator: Coordinator, execution_id: str, *, steps: bool = False) -> ExecutionView:
-    """Of an execution that is not live. Raises NotFound."""
+    """Return the view of an ended execution. Raises NotFound."""
     x, plan = await coordinator._ended(execution_id)
     return view_of(x, plan, nobody_runs, steps=steps)
 
 
 async def read_ended(coordinator: Coordinator, execution_id: str) -> tuple[Execution, ControlPlan]:
-    """An execution that is not live. Raises NotFound."""
+    """Return an ended execution and its plan. Raises NotFound."""
     ended = coordinator.stores.ended_in_memory(execution_id)
     if ended is not None:
         _check_access(coordinator, ended.execution)
@@ -146,8 +146,11 @@ async def get(
     stale: bool = False,
     expects: bool = True,
 ) -> ExecutionView:
-    """See Engine. `stale`: what this replica knows, without asking the leader. `expects`: with its expected end,
-    unless the reader waits for the real one, or it has only just begun."""
+    """Return an execution's view. See `Engine`.
+
+    With `stale`, this replica responds without contacting the leader. With `expects`, the view includes an ETA, unless
+    the caller waits for the end or the execution has only just started.
+    """
     await coordinator.read_barrier(stale=stale)
     x = live_execution(coordinator, execution_id)
     if x is None:
@@ -158,7 +161,7 @@ async def get(
         await coordinator._wait(call, wait_s)
         if isinstance(call.results[0], ThaiyyalError):
             raise call.results[0]
-        if not x.status:  # the time is over, or a snapshot has replaced the state
+        if not x.status:  # The wait timed out, or a snapshot replaced the state.
             live = live_execution(coordinator, execution_id)
             if live is None:
                 return await coordinator._ended_view(execution_id, steps=steps)
@@ -176,14 +179,14 @@ async def get(
 
 
 def expected_end(coordinator: Coordinator, x: Execution) -> EtaRange | None:
-    """For a caller who may read it. See `Expectations.end_of`."""
+    """Return the execution's ETA, without checking access. See `EtaEstimator.end_of`."""
     return coordinator.leader.eta.end_of(x, coordinator.consensus_wall_time())
 
 
 async def get_many(
     coordinator: Coordinator, requests: Sequence[tuple[str, bool]]
 ) -> list[ExecutionView | ThaiyyalError]:
-    """As `get` of each (id, with its steps?), as they are here; history.db is asked once."""
+    """Return this replica's view or an error for each (id, include steps), with a single read of history.db."""
 
     def is_in_memory(id: str) -> bool:
         return (
@@ -220,8 +223,11 @@ async def list_executions(
     limit: int = 50,
     cursor: str | None = None,
 ) -> ExecutionPage:
-    """Newest first. The cursor is an acceptance number: the next page is below it. While history is not complete, ended
-    executions that are not here are missing."""
+    """Return a page of executions, newest first.
+
+    The cursor is an acceptance number, and the next page starts below it. While this node's history is incomplete, some
+    ended executions may be missing.
+    """
     limit = max(1, min(limit, coordinator.settings.list_limit_max))
     below = _cursor_number(cursor)
     criteria = HistoryFilter(
@@ -245,7 +251,7 @@ async def list_executions(
             below=below,
             limit=limit,
         )
-    # Only now: what has ended during the look at the live ones is among these, and takes the place of what it was.
+    # Read these second, so that an execution that ended during the live scan replaces its outdated summary.
     ended = {e.execution.id: e for e in coordinator.stores.all_ended_in_memory()}
     in_order = sorted((e.execution for e in ended.values()), key=lambda x: x.number)
     found |= await _scan(
@@ -263,11 +269,11 @@ async def list_executions(
         )
         full = len(rows) > limit
         for row in rows:
-            if row[1] not in coordinator.replica.state.executions:  # else it was retried
-                found[row[0]] = summary_from_history(row)  # the newer truth, if it has just ended
+            if row[1] not in coordinator.replica.state.executions:  # Otherwise it was retried.
+                found[row[0]] = summary_from_history(row)  # More recent, if it has just ended.
     ids: set[str] = set()
     numbers = []
-    for number in sorted(found, reverse=True):  # of a retried one the newest counts
+    for number in sorted(found, reverse=True):  # A retried execution is listed under its newest number.
         if number >= scanned_down_to and found[number].id not in ids:
             ids.add(found[number].id)
             numbers.append(number)
@@ -288,7 +294,7 @@ async def _scan(
     below: int,
     limit: int,
 ) -> dict[int, ExecutionSummary]:
-    """By number, the newest `limit` that match, and one more if there is one. Without a plan it is told elsewhere."""
+    """Return the newest `limit` + 1 matches by number. Those without a plan are left to another source."""
     found: dict[int, ExecutionSummary] = {}
     for part in _newest_first(executions, below):
         for x in part:
@@ -297,14 +303,15 @@ async def _scan(
             if _matches(coordinator, x, criteria) and (plan := plan_of(x)) is not None:
                 is_running = nobody_runs if x.status else coordinator._is_running
                 found[x.number] = summary_of(x, plan, is_running)
-        await asyncio.sleep(0)  # a long look must not hold up everybody else
+        await asyncio.sleep(0)  # Do not block the event loop during a long scan.
     return found
 
 
 def _newest_first(executions: dict[str, Execution], below: int) -> Iterator[list[Execution]]:
-    """Those with a number below this one, in slices. The table, in the order of numbers, may change between two.
+    """Yield slices of the executions with a number less than `below`, newest first.
 
-    Only who looks further than the first one pays for a copy.
+    The table is ordered by number and may change between slices. It is copied only if the caller reads past the first
+    slice.
     """
     newest = list(islice(reversed(executions.values()), _LIST_SLICE))
     yield [x for x in newest if x.number < below]
@@ -340,12 +347,12 @@ def _matches(coordinator: Coordinator, x: Execution, criteria: HistoryFilter) ->
 async def history(
     coordinator: Coordinator, execution_id: str, *, after: int = 0, limit: int = 1000
 ) -> list[ExecutionEvent]:
-    """Events with `seq > after`. Raises NotFound."""
+    """Return the events with `seq > after`. Raises NotFound."""
     x, plan = await coordinator.live_or_ended(execution_id)
     events: list[ExecutionEvent] = []
     for event in JournalExpander(plan).feed(list(x.journal)):
         if event.seq % _EVENTS_AT_ONCE == 0:
-            await asyncio.sleep(0)  # a late page of a long history would cost the leader its office
+            await asyncio.sleep(0)  # Blocking on a long history could cost the leadership.
         if event.seq > after:
             events.append(event)
             if len(events) >= limit:
@@ -363,7 +370,7 @@ async def live_or_ended(coordinator: Coordinator, execution_id: str) -> tuple[Ex
 async def events(
     coordinator: Coordinator, execution_id: str, *, after: int = 0, stale: bool = False
 ) -> AsyncIterator[ExecutionEvent]:
-    """See Engine. `stale`: as this replica hears of them."""
+    """Stream an execution's events (see `Engine`). With `stale`, this replica does not contact the leader first."""
     await coordinator.read_barrier(stale=stale)
     x, plan = await coordinator.live_or_ended(execution_id)
     expansion = JournalExpander(plan)
@@ -383,7 +390,7 @@ async def events(
                 if event.seq > after:
                     yield event
             if journal is not x.journal:
-                continue  # it has migrated meanwhile
+                continue  # The execution was migrated in the meantime.
             if x.status or coordinator._closing:
                 return
             if expansion.entries_read == len(x.journal):

@@ -1,4 +1,4 @@
-"""History of other nodes: what this one gives them, and what it lacks and gets from them."""
+"""Serves this node's history to other nodes, and sets up the copying of history that it lacks."""
 
 from __future__ import annotations
 
@@ -29,8 +29,11 @@ log = logging.getLogger(__name__)
 
 
 def set_history_sources(coordinator: Coordinator, fetch_page: FetchPage, fetch_record: FetchRecord) -> None:
-    """Where what is missing comes from; before `serve()`. `fetch_page`: `history_page` of a node whose history is
-    complete. `fetch_record`: `history_record` of whoever has it, None if nobody has."""
+    """Set the sources of missing history. Call this before `serve()`.
+
+    `fetch_page` calls `history_page` on a node with a complete history. `fetch_record` calls `history_record` on any
+    node that has the record, and returns None if none does.
+    """
     coordinator._copier = HistoryCopier(
         coordinator.stores,
         fetch_page,
@@ -42,7 +45,7 @@ def set_history_sources(coordinator: Coordinator, fetch_page: FetchPage, fetch_r
 
 
 async def history_page(coordinator: Coordinator, request: bytes) -> bytes:
-    """A page of history for another node. Raises Unavailable, RequestInvalid."""
+    """Return a page of history for another node. Raises Unavailable or RequestInvalid."""
     try:
         index = requested_log_index(request)
         await wait_history(coordinator, index)
@@ -52,7 +55,7 @@ async def history_page(coordinator: Coordinator, request: bytes) -> bytes:
 
 
 async def wait_history(coordinator: Coordinator, index: int) -> None:
-    """Until history.db holds what ended up to `index`."""
+    """Wait until history.db has all executions that ended up to log entry `index`. Raises Unavailable."""
     if coordinator.stores.history_index >= index:
         return
     if coordinator.replica.applied_index < index:
@@ -70,7 +73,7 @@ async def wait_history(coordinator: Coordinator, index: int) -> None:
 
 
 async def history_record(coordinator: Coordinator, execution_id: str) -> bytes | None:
-    """An ended execution for another node, None if this one does not have it."""
+    """Return the record of an ended execution for another node, or None if this node does not have it."""
     ended = coordinator.stores.ended_in_memory(execution_id)
     if ended is not None:
         return encode_record(encode_execution(ended.execution), encode_control(ended.definition.plan))
@@ -79,7 +82,7 @@ async def history_record(coordinator: Coordinator, execution_id: str) -> bytes |
 
 
 async def stream_history_page(coordinator: Coordinator, caller: str, request: bytes) -> AsyncIterator[bytes]:
-    """`history_page` in pieces that fit a frame: a handler for node.links.calls."""
+    """Stream `history_page` in frame-sized chunks. This is a handler for node.peers.rpc."""
     for chunk in chunks_of(await coordinator.history_page(request)):
         yield chunk
 
@@ -87,12 +90,12 @@ async def stream_history_page(coordinator: Coordinator, caller: str, request: by
 async def stream_history_record(
     coordinator: Coordinator, caller: str, execution_id: bytes
 ) -> AsyncIterator[bytes]:
-    """`history_record` in pieces; none of nothing."""
+    """Stream `history_record` in chunks. The stream is empty if there is no record."""
     for chunk in chunks_of(await coordinator.history_record(execution_id.decode("utf-8", "replace")) or b""):
         yield chunk
 
 
 async def give_up_missing_history(coordinator: Coordinator) -> None:
-    """Take history as complete although it is not: for an operator, when no node has what is missing."""
+    """Treat the history as complete despite its gap. An operator does this when no node has the missing part."""
     log.warning("missing history is given up", extra={"event": "coordinator.history_given_up"})
     await coordinator.stores.close_gap()

@@ -1,4 +1,4 @@
-"""What readers see of an execution. Pure: an execution, its plan, and what the scheduler knows, in; views out."""
+"""Builds the public views of an execution from its state, its plan and the scheduler's data. This does no I/O."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ IsRunning = Callable[[AttemptKey], bool]
 
 
 def nobody_runs(key: AttemptKey) -> bool:
-    """For executions that have ended, and replicas that do not lead."""
+    """Return False. This is the `IsRunning` predicate for ended executions and for followers."""
     return False
 
 
 def status_of(x: Execution, is_running: IsRunning) -> Status:
-    """The public status."""
+    """Return the execution's public status."""
     if x.status:
         return x.status  # type: ignore[return-value]
     if x.ending == "cancelled":
@@ -56,7 +56,7 @@ def status_of(x: Execution, is_running: IsRunning) -> Status:
 
 
 def view_of(x: Execution, plan: ControlPlan, is_running: IsRunning, *, steps: bool = False) -> ExecutionView:
-    """The whole execution. `final_output` is set once it has completed."""
+    """Return the full view of the execution. `final_output` is set once it has completed."""
     names = plan.step_ids
     outputs = x.outputs
     if len(outputs) == 1:
@@ -98,7 +98,7 @@ def view_of(x: Execution, plan: ControlPlan, is_running: IsRunning, *, steps: bo
 
 
 def summary_of(x: Execution, plan: ControlPlan, is_running: IsRunning) -> ExecutionSummary:
-    """A line of a list."""
+    """Return the execution's summary for a list."""
     return ExecutionSummary(
         id=x.id,
         workflow_id=x.workflow_id,
@@ -115,7 +115,7 @@ def summary_of(x: Execution, plan: ControlPlan, is_running: IsRunning) -> Execut
 
 
 def summary_from_history(row: tuple[Any, ...]) -> ExecutionSummary:
-    """A line of a list, from the columns of history.db."""
+    """Return an execution's summary from its row in history.db."""
     number, id, workflow_id, status, created, started, finished, tags, error, total, done = row
     return ExecutionSummary(
         id=id,
@@ -133,7 +133,7 @@ def summary_from_history(row: tuple[Any, ...]) -> ExecutionSummary:
 
 
 class _StepDraft:
-    """A step under one path while its view is put together."""
+    """The mutable state of one step at one loop path, while its view is being built."""
 
     __slots__ = ("attempt", "error", "finished_at", "in_doubt", "started_at", "status", "usages", "waits_for")
 
@@ -149,7 +149,7 @@ class _StepDraft:
 
 
 def _attempt_usages(x: Execution) -> Iterator[Usage]:
-    """Of each attempt that an execution has had, and of those that wait now."""
+    """Yield the resource usage of each past attempt, and of those that are currently waiting."""
     for entry in x.journal:
         if entry.usage is not None:
             yield decode_usage(entry.usage)
@@ -160,8 +160,10 @@ def _attempt_usages(x: Execution) -> Iterator[Usage]:
 
 
 def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[StepView]:
-    """Every step of the root, and those of loop bodies that have been reached, in plan order, then by path. Those of a
-    loop that is summed up have the path of the loop."""
+    """Return views of all top-level steps and of the loop steps reached so far, in plan order and then by path.
+
+    The steps of a loop with a summarized history have the path of the loop itself.
+    """
     found: dict[tuple[int, tuple[int, ...]], _StepDraft] = {}
     for segment in plan.segments:
         if segment.scope == 0:
@@ -195,7 +197,7 @@ def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[S
         )
         for (step, path), state in sorted(found.items(), key=lambda item: item[0])
         if not path
-        or state.status != "pending"  # of a loop that is summed up, and nobody knows its end any more
+        or state.status != "pending"  # The outcome of such a step was lost when its loop was summarized.
     ]
 
 
@@ -231,7 +233,7 @@ def _read_journal(
             elif entry.kind == EntryKind.STOPPED and state.status == "pending":
                 state.status = "cancelled"
             elif entry.kind == EntryKind.SCHEDULED and x.status == "terminated" and state.status == "pending":
-                state.status = "cancelled"  # unless an entry further on says what became of it
+                state.status = "cancelled"  # A later entry may override this.
         if entry.kind == EntryKind.RESOLVED:
             resolved = found.setdefault((steps[-1], entry.path), _StepDraft())
             resolved.status, resolved.finished_at, resolved.waits_for = "completed", entry.at, None
@@ -263,7 +265,7 @@ def _read_operation(
         root = {step for segment in plan.segments if segment.scope == 0 for step in segment.steps}
         for key, state in list(found.items()):
             if key[0] not in root and state.status != "completed":
-                del found[key]  # a loop goes on at the items that are missing
+                del found[key]  # A loop resumes at its unfinished items.
             elif state.status in ("failed", "cancelled", "outcome_unknown"):
                 found[key] = _StepDraft()
     elif about["event"] == MIGRATED:

@@ -1,7 +1,7 @@
-"""Why a step does not go on, and what would change it. Pure: the state and what the leader knows in, reasons out.
+"""Explains why an execution's steps are not progressing, and what would change that. This module does no I/O.
 
-Each open step of an execution has exactly one reason; steps that have not been reached name those they wait for.
-`Reason.code` is stable, and docs/api.md lists the codes; texts are for people.
+Each open step has exactly one reason. A step that has not been reached names the steps that it waits for.
+`StepWaitReason.code` is stable and listed in docs/api.md, while the texts are only for display.
 """
 
 from __future__ import annotations
@@ -59,38 +59,37 @@ from node.language.v2.steps.approval_forms import example_response
 from node.worker.messages import WAITING_FOR_HOST_SLOT
 
 REASONS_MAX: Final = 200
-"""Of one answer: a loop may have 10,000 bodies under way, and people read these."""
+"""Maximum number of reasons in one response. A loop may run 10,000 iterations, which nobody would read."""
 _SLOW_PERCENTILES: Final = (99, 95, 90)
-"""Of 100 earlier ones: an attempt that has outlasted so many is said to."""
+"""An attempt is reported as slow when it exceeds one of these percentiles of past durations."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaderView:
-    """What the leader knows beside the state. Times are cluster time."""
+    """The leader's in-memory information that supplements the state. All times are cluster time."""
 
     now: float
     worker_of: Callable[[AttemptKey], str | None]
     queue_position: Callable[[AttemptKey], AttemptQueuePosition | None]
-    awaits_grant: Callable[[AttemptKey], bool]  # its grant is on the way to the log
-    awaits_takeover: Callable[[AttemptKey], bool]  # by the take-over
-    awaited: frozenset[str] = frozenset()  # members that the take-over waits for
-    in_transit: set[AttemptKey] = field(
-        default_factory=set
-    )  # what a command speaks of that is not applied yet
+    awaits_grant: Callable[[AttemptKey], bool]
+    awaits_takeover: Callable[[AttemptKey], bool]
+    awaited: frozenset[str] = frozenset()  # Members that the takeover waits for.
+    # Attempts that an unapplied command refers to.
+    in_transit: set[AttemptKey] = field(default_factory=set)
     approvers: Callable[[Execution, Attempt], list[str]] = lambda x, attempt: []
-    """Who may decide a step that waits; nobody in particular: whoever may send signals."""
+    """Returns a waiting step's approvers. If there are none, anyone who may send signals can decide."""
     awaited_by: Callable[[Execution, Attempt], SignalStep | None] = lambda x, attempt: None
-    """What the definition says of it."""
+    """Returns the definition's description of a waiting step."""
     waits_for: Callable[[AttemptKey], str] = lambda key: ""
-    """A store of secrets, in its worker's words."""
+    """Returns the worker's description of what the attempt waits for, such as a secret store."""
     longer_than: Callable[[Execution, Scope, Attempt], tuple[float, DurationQuantiles] | None] = lambda *_: (
         None
     )
-    """The share of earlier ones that were over sooner, and their times."""
+    """Returns the share of past attempts that ended sooner, and their durations."""
 
 
 def explain(state: State, x: Execution, view: LeaderView, status: Status) -> ExecutionExplanation:
-    """Of a live execution."""
+    """Explain what a live execution is waiting for."""
     program = state.definitions[x.plan].program
     found: list[StepWaitReason] = []
     more = 0
@@ -107,7 +106,7 @@ def explain(state: State, x: Execution, view: LeaderView, status: Status) -> Exe
 
 
 def explain_ended(x: Execution) -> ExecutionExplanation:
-    """Of one that has ended: it waits for nothing."""
+    """Describe how an execution has ended."""
     text = f"it {_ENDED[x.status]} at {format_utc(x.finished_at)}"
     if x.error is not None and x.status != "completed":
         text += f": {x.error.message}"
@@ -127,7 +126,7 @@ _ENDED: Final = {
 
 
 def format_utc(at: float) -> str:
-    """A time for people."""
+    """Format a Unix timestamp for display."""
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(at))
 
 
@@ -155,7 +154,7 @@ def _explain_budget(state: State, x: Execution, now: float) -> tuple[str, str]:
 def explain_whole(
     state: State, x: Execution, program: Program, view: LeaderView, found: list[StepWaitReason]
 ) -> tuple[str, str]:
-    """Return what holds the execution as a whole, and what would change that."""
+    """Return what blocks the execution as a whole, and what would change that."""
     if x.ending:
         word = "cancelling" if x.ending == "cancelled" else f"ending as {x.ending}"
         workers = sorted({str(reason.detail["worker"]) for reason in found if "worker" in reason.detail})
@@ -218,7 +217,7 @@ def _note_if_slow(reason: StepWaitReason, found: tuple[float, DurationQuantiles]
         return reason
     share, times = found
     percentile = next(each for each in _SLOW_PERCENTILES if share * 100 >= each)
-    if times.basis == "type":  # these may call other services, or do other work
+    if times.basis == "type":  # Other steps of the type may do quite different work.
         name = "longer_than_type"
         note = (
             f"has too few times of its own, and takes longer than {percentile} of 100 steps of its type did"
@@ -234,7 +233,8 @@ def explain_attempt(
     """Return the reason why one open step has not ended."""
     waits = attempt.stage in (Stage.TIMER, Stage.SIGNAL, Stage.CHILD, Stage.LOOP)
     steps = program.segments[attempt.segment].steps
-    step = program.plan.step_ids[steps[0 if waits else -1]]  # what waits outside begins its segment
+    # A step that waits outside a runner is first in its segment.
+    step = program.plan.step_ids[steps[0 if waits else -1]]
 
     def reason(code: str, text: str, **more: object) -> StepWaitReason:
         return StepWaitReason(step=step, path=scope.path, code=code, text=text, **more)  # type: ignore[arg-type]
@@ -332,7 +332,7 @@ def _explain_signal(
     view: LeaderView,
     reason: Callable[..., StepWaitReason],
 ) -> StepWaitReason:
-    """It waits for a signal; an approval for a decision."""
+    """Explain a step that waits for a signal, or an approval that waits for a decision."""
     since = attempt.since
     limit = f"; at {format_utc(attempt.due)} the wait ends without it" if attempt.due else ""
     detail: dict[str, object] = {"signal": attempt.name}
@@ -370,7 +370,7 @@ def _explain_signal(
 
 
 def _command(words: str, name: str, options: str = "") -> str:
-    """To be pasted into a shell, whatever the name is."""
+    """Return a CLI command that is safe to paste into a shell, whatever characters the name has."""
     quoted = shlex.quote(name)
     rest = (options, "--", quoted) if name.startswith("-") else (quoted, options)
     return " ".join(part for part in ("thaiyyal-node", words, *rest) if part)
@@ -379,7 +379,7 @@ def _command(words: str, name: str, options: str = "") -> str:
 def _explain_breakpoint(
     state: State, x: Execution, program: Program, scope: Scope, attempt: Attempt
 ) -> StepWaitReason:
-    """It goes on by itself when the last of those that hold it ends."""
+    """Explain a step that is paused at breakpoints. It continues automatically when the last one expires."""
     stop, since = attempt.stop, attempt.since
     assert stop is not None, "the caller has checked"
     detail: dict[str, object] = {"breakpoint": stop.by[0], "breakpoints": list(stop.by)}
@@ -404,7 +404,7 @@ def _explain_breakpoint(
 def _explain_breaker(
     state: State, attempt: Attempt, view: LeaderView, reason: Callable[..., StepWaitReason]
 ) -> StepWaitReason:
-    """A breaker holds it."""
+    """Explain a step that a circuit breaker has parked."""
     id = attempt.name or ""
     row = state.breakers.rows.get(id)
     since = attempt.since
@@ -433,10 +433,10 @@ def _explain_breaker(
 
 
 def _failure_of(x: Execution, scope: Scope, attempt: Attempt) -> StepError | None:
-    """The one that it waits for, if the journal has it."""
+    """Return the failure that caused the attempt's current wait, if the journal has it."""
     for entry in reversed(x.journal):
         if entry.at < attempt.since:
-            break  # that of a summed-up loop may be left out, and a thousand may wait
+            break  # Stop early: a summarized loop may omit the entry, and a thousand attempts may wait.
         if entry.error is not None and (entry.segment, entry.path) == (attempt.segment, scope.path):
             return entry.error
     return None
@@ -451,7 +451,7 @@ def _explain_ready(
     view: LeaderView,
     reason: Callable[..., StepWaitReason],
 ) -> StepWaitReason:
-    """QUEUED or ACTIVE: it could run, if somebody took it."""
+    """Explain a QUEUED or ACTIVE attempt, which is either running or waiting for a worker."""
     key = (x.id, attempt.segment, scope.path, attempt.number)
     since = attempt.since
     queue = program.queues[attempt.segment]
@@ -555,7 +555,7 @@ def _explain_ready(
 def _explain_no_worker(
     state: State, program: Program, attempt: Attempt, position: AttemptQueuePosition
 ) -> tuple[str, str, str, dict[str, object]] | None:
-    """(code, text, what would change it, detail) when no worker can take it, however long it waits."""
+    """Return (code, text, remedy, detail) if no worker can run the attempt, however long it waits."""
     if position.slots_fitting > 0:
         return None
     required = tuple(sorted(position.labels.items()))
@@ -627,7 +627,7 @@ def _explain_no_worker(
 def _explain_no_sandbox(
     position: AttemptQueuePosition, requirements: str
 ) -> tuple[str, str, str, dict[str, object]]:
-    """As `_no_taker`."""
+    """Return (code, text, remedy, detail) for an attempt whose workers all lack a sandbox."""
     text = (
         "its Python step runs only behind walls, as a rule names `connect`, "
         f"and no live worker that takes {requirements} "
@@ -646,7 +646,7 @@ def _explain_no_sandbox(
 def _explain_no_package(
     position: AttemptQueuePosition, requirements: str
 ) -> tuple[str, str, str, dict[str, object]]:
-    """As `_no_taker`."""
+    """Return (code, text, remedy, detail) for an attempt whose workers all lack its package."""
     text = (
         f"no live worker that takes {requirements} has {position.package} "
         f"({_format_node_reasons(position.without_package)})"
@@ -657,7 +657,7 @@ def _explain_no_package(
 
 
 def _format_node_reasons(lacks: dict[str, str]) -> str:
-    """Which node lacks what; those that lack the same together."""
+    """List what each node lacks, grouping the nodes that have the same reason."""
     by_lack: dict[str, list[str]] = {}
     for id, lack in sorted(lacks.items()):
         by_lack.setdefault(lack, []).append(id)
@@ -678,7 +678,7 @@ def _matching_members(
 
 
 def _not_reached(program: Program, scope: Scope) -> Iterator[StepWaitReason]:
-    """Steps that wait for others."""
+    """Yield a reason for each step that waits for upstream steps."""
     waits_for: dict[int, list[int]] = {}
     resolved: set[int] = set()
     for segment, body in enumerate(program.scope_of):
@@ -707,7 +707,7 @@ def _not_reached(program: Program, scope: Scope) -> Iterator[StepWaitReason]:
 
 
 def queue_views(state: State, scheduler: Scheduler) -> list[QueueView]:
-    """Every queue that is paused, has something waiting, or is named by a worker."""
+    """Return a view of each queue that is paused, has a backlog, or is named by a worker."""
     backlog = scheduler.backlog()
     oldest, handed_out = scheduler.oldest(), scheduler.dispatched_by_queue()
     unfit: dict[str, int] = {}

@@ -1,4 +1,4 @@
-"""Why an attempt waits for a region, for `why`. Pure."""
+"""Explains, for `why`, why an attempt is waiting for a region."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ PREFER_REGION_HINT: Final = 'with "prefer" in place of "region", steps run elsew
 
 
 def regions_of(nodes: Iterable[Mapping[str, str]]) -> list[str]:
-    """Of nodes with these labels."""
+    """Return the sorted region names in these nodes' labels."""
     return sorted({site_of(labels).region for labels in nodes} - {""})[: regions_max + 1]
 
 
 def no_such_region(region: str, known_regions: list[str]) -> tuple[str, str]:
-    """(what is wrong, what to do)."""
+    """Return the problem and the remedy for a region that has no nodes."""
     start = f"start a node with --region {shlex.quote(region[:80])}"
     if not known_regions:
         return f"no node stands in region {region[:80]}: the nodes of this cluster name no regions", start
@@ -37,15 +37,18 @@ def no_such_region(region: str, known_regions: list[str]) -> tuple[str, str]:
 def why_region_blocks(
     state: State, labels: dict[str, str], fitting: Iterable[ClusterMember], *, writes: bool
 ) -> UnschedulableReason | None:
-    """Of an attempt that no worker has slots for. `labels`: required ones; `fitting`: the members that have them, and
-    its queue. None: regions are not why."""
+    """Return the region-related reason why no worker has slots for an attempt, or None if there is none.
+
+    `labels` are the required labels. `fitting` are the members that have these labels and serve the attempt's queue.
+    """
     region = labels.get(REGION)
     if region is None:
         regions = sorted({site_of(member.labels).region for member in fitting if member.up})
         reasons = [_drain_or_drill_reason(state, each, writes=writes) for each in regions]
         if not reasons or None in reasons:
             return None
-        reason = min(filter(None, reasons), key=lambda each: bool(each.detail))  # what is over soonest
+        # Prefer the one that ends soonest.
+        reason = min(filter(None, reasons), key=lambda each: bool(each.detail))
         return (
             reason._replace(text=f"{reason.text}; no node elsewhere would take it")
             if reason.detail

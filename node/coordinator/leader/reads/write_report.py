@@ -34,13 +34,12 @@ StepAtPath = tuple[str, tuple[int, ...]]  # (step ID, loop path)
 
 
 class WriteReport(NamedTuple):
-    """`is_partial` is True if a limit was reached."""
+    """The writes of an execution and its children. `is_partial` is True if a limit was reached."""
 
     writes: list[WriteView]
     is_partial: bool
-    steps_in_doubt: set[
-        StepAtPath
-    ]  # the execution's own steps that have an in-doubt write, perhaps in a child
+    # the execution's own steps that have an in-doubt write, perhaps in a child
+    steps_in_doubt: set[StepAtPath]
 
 
 class _Child(NamedTuple):
@@ -53,7 +52,7 @@ class _Child(NamedTuple):
 async def report_writes(
     coordinator: Coordinator, x: Execution, program: Program, letter: DeadLetter | None = None
 ) -> WriteReport:
-    """Return the report of an execution, or only of the step that waits as `letter`."""
+    """Return the report of an execution, or only of the step that waits as `dead_letter`."""
     root = _ExecutionWrites(coordinator.state, x, program, is_retried=x.status == "failed", letter=letter)
     writes, children = root.writes(), deque(root.children())
     steps_in_doubt = root.steps_in_doubt()
@@ -81,7 +80,7 @@ async def report_writes(
 
 
 def with_writes(why: ExecutionExplanation, report: WriteReport) -> ExecutionExplanation:
-    """Add a report to an explanation. The text names the doubt too, for clients that show nothing else."""
+    """Add a report to an explanation. The text mentions in-doubt writes too, for clients that show nothing else."""
     in_doubt = [write for write in report.writes if write.in_doubt]
     text = why.text
     if in_doubt:
@@ -134,7 +133,7 @@ class _ExecutionWrites:
         self._is_selected = belongs_to(program, letter.segment, letter.path) if letter is not None else None
 
     def writes(self) -> list[WriteView]:
-        """Return at most one more than `WRITES_MAX`."""
+        """Return the in-doubt writes and then the unsent ones, up to `WRITES_MAX` + 1 in total."""
         return list(islice(chain(self._in_doubt(), self._to_send()), WRITES_MAX + 1))
 
     def steps_in_doubt(self) -> set[StepAtPath]:

@@ -1,7 +1,7 @@
-"""Breakers at the leader: it counts what calls tell, asks for changes, and keeps attempts from open destinations.
+"""Drives the circuit breakers: counts call outcomes, proposes transitions, and parks attempts while one is open.
 
-Part of the leader, in a file of its own. Everything here is volatile: a new leader has the rows and the held attempts
-from the state, begins its windows anew, and lets a half-open breaker's next attempt be the probe.
+Nothing here is replicated. A new leader gets the breaker rows and the parked attempts from the state, starts with empty
+windows, and uses the next attempt of a half-open breaker as its probe.
 """
 
 from __future__ import annotations
@@ -37,22 +37,21 @@ if TYPE_CHECKING:
 
 
 class BreakerController:
-    """Owner of the windows and of the probes that are out."""
+    """Tracks each breaker's sliding window of calls and its running probes."""
 
     def __init__(self, leader: Leader, rules: BreakerRules, windows_max: int) -> None:
         self._leader = leader
         self._rules = rules
         self._windows = CallWindows(rules.window_s, windows_max)
-        self._probes: dict[str, dict[AttemptKey, None]] = {}  # out, by breaker
+        self._probes: dict[str, dict[AttemptKey, None]] = {}  # Running probes, by breaker.
         self._probe_of: dict[AttemptKey, str] = {}
-        self._proposed: dict[
-            str, float
-        ] = {}  # a change of these is on the way: since when the row was as it is
+        # Breakers with a pending transition, and the `since` of the row that it applies to.
+        self._proposed: dict[str, float] = {}
         self._releasing: set[str] = set()
-        self._armed: dict[str, float] = {}  # rows whose `until` is waited for, by their `since`
+        self._armed: dict[str, float] = {}  # The `since` of each row with a timer for its `until`.
 
     def clear(self) -> None:
-        """Begin or end an office."""
+        """Reset the controller after a leadership change."""
         self._windows.clear()
         self._probes.clear()
         self._probe_of.clear()
@@ -61,7 +60,7 @@ class BreakerController:
         self._armed.clear()
 
     def load_from_state(self) -> None:
-        """Take up what the state says."""
+        """Resume managing the breakers that are in the state."""
         for id in {*self._state.breakers.rows, *self._state.breakers.parked}:
             self.reconcile(id)
 
@@ -70,22 +69,22 @@ class BreakerController:
         return self._leader.state
 
     def name_of(self, ready: ReadyAttempt) -> BreakerName | None:
-        """The breaker that an attempt's call counts for."""
+        """Return the breaker that the attempt's call counts towards, if any."""
         found = ready.program.destinations
         if found is None:
             definition = self._state.definitions.get(ready.execution.plan)
             if definition is None:
-                return None  # its execution has ended, and it is forgotten
+                return None  # The execution has ended, and its definition was removed.
             found = ready.program.destinations = destinations(definition.payload, definition.plan)
         destination = found[ready.attempt.segment]
         return None if destination is None else BreakerName(ready.execution.tenant, *destination)
 
-    # ---- hand-outs -------------------------------------------------------------------------------------------
+    # ---- Dispatch ------------------------------------------------------------------------------------------
 
     def filter_batches(
         self, batches: list[tuple[Worker, list[ReadyAttempt]]]
     ) -> tuple[list[tuple[Worker, list[ReadyAttempt]]], dict[str, list[AttemptKey]]]:
-        """(what may go, what is to be parked by breaker). Probes are let through."""
+        """Return the batches that may be dispatched, including probes, and the attempts to park for each breaker."""
         if not self._state.breakers.rows:
             return batches, {}
         allowed: list[tuple[Worker, list[ReadyAttempt]]] = []
@@ -103,7 +102,9 @@ class BreakerController:
         return allowed, refused
 
     def has_active_breaker(self, ready: ReadyAttempt) -> bool:
-        """Is its destination in trouble? Then nothing is sent there that need not be."""
+        """Return whether the attempt's destination has a breaker row. Optional calls are not sent to such a
+        destination.
+        """
         name = self.name_of(ready)
         return name is not None and name.id in self._state.breakers.rows
 
@@ -121,10 +122,10 @@ class BreakerController:
                 return None
         return row.id
 
-    # ---- reports ---------------------------------------------------------------------------------------------
+    # ---- Reports -------------------------------------------------------------------------------------------
 
     def record_result(self, key: AttemptKey, ready: ReadyAttempt, result: SegmentResult, now: float) -> None:
-        """An attempt has ended, at this cluster time."""
+        """Count an attempt's result, and propose a transition if one is due. `now` is cluster time."""
         name = self.name_of(ready)
         if name is None:
             return
@@ -134,17 +135,17 @@ class BreakerController:
             name.step_type, result.error, program.last_steps[key[1]], of_package=of_package
         )
         if x.tags and is_test_run(x.workflow_id, x.tags):
-            outcome = NOT_CALLED  # what is being drawn may be wrong, and says nothing about the service
+            outcome = NOT_CALLED  # A test run may be faulty, so it says nothing about the service.
         stop = ready.attempt.stop
         if result.wait is not None or (stop is not None and program.last_steps[key[1]] in stop.results):
-            outcome = NOT_CALLED  # it is held at a breakpoint, or was skipped there: nothing was sent
+            outcome = NOT_CALLED  # Paused or skipped at a breakpoint, so nothing was sent.
         slow = outcome == ANSWERED and (
             step_duration_s(result, program.segments[key[1]].steps[-1]) >= self._rules.slow_s
         )
         if slow and program.resources[key[1]] is not None and name.step_type != "http":
-            slow = False  # it takes long by its own work, and so would every probe
+            slow = False  # The step's own work is slow, so every probe would be too.
         rows = self._state.breakers.rows
-        row = rows.get(name.id) if rows else None  # the id is a hash, and there are hardly ever any
+        row = rows.get(name.id) if rows else None  # Avoid hashing the id in the usual case of no rows.
         if row is None:
             if outcome != NOT_CALLED:
                 window = self._windows.get_or_create(name)
@@ -158,7 +159,7 @@ class BreakerController:
             return
         probes = self._probes.get(row.id)
         if probes and key not in probes:
-            return  # handed out before it opened
+            return  # It was dispatched before the breaker opened.
         self.release_probe(key, again=outcome == NOT_CALLED)
         if outcome == FAILED or slow:
             text = result.error.message[:200] if result.error is not None else "it was slow"
@@ -168,7 +169,7 @@ class BreakerController:
             self._propose_transition(row, name, CLOSED, 0.0, "")
 
     def release_probe(self, key: AttemptKey, *, again: bool = True) -> None:
-        """An attempt will tell nothing (any more). `again`: if it was a probe, another one may go."""
+        """Free the attempt's probe slot, if it has one. With `again`, another probe may start."""
         id = self._probe_of.pop(key, None)
         if id is None:
             return
@@ -176,12 +177,12 @@ class BreakerController:
         if again:
             self.reconcile(id)
 
-    # ---- changes ---------------------------------------------------------------------------------------------
+    # ---- Transitions ---------------------------------------------------------------------------------------
 
     def _propose_transition(
         self, row: Breaker | None, name: BreakerName, to: BreakerState, for_s: float, reason: str
     ) -> None:
-        """Propose a change, once for each state of the row."""
+        """Propose a transition, at most once for each state of the row."""
         since = row.since if row is not None else 0.0
         if self._proposed.get(name.id) == since:
             return
@@ -192,7 +193,7 @@ class BreakerController:
         )
 
     def on_transition(self, id: str) -> None:
-        """A command that changes this breaker has been applied."""
+        """Reset the breaker's probes and window after a command has changed it."""
         self._proposed.pop(id, None)
         for key in self._probes.pop(id, {}):
             self._probe_of.pop(key, None)
@@ -202,13 +203,13 @@ class BreakerController:
         self.reconcile(id)
 
     def on_attempts_released(self, id: str) -> None:
-        """A part of what waited goes on."""
+        """Continue after a batch of parked attempts was released."""
         self._releasing.discard(id)
         if not self._state.breakers.is_blocking(id):
             self.reconcile(id)
 
     def reconcile(self, id: str) -> None:
-        """Look at a breaker: what is due, and who may go on."""
+        """Propose any transition or release that is due for the breaker, and set its timer."""
         breakers = self._state.breakers
         row = breakers.rows.get(id)
         if row is None or row.state == CLOSED:
@@ -222,7 +223,7 @@ class BreakerController:
         left = row.until - self._leader.cluster_time
         if left <= 0:
             if row.state == HALF_OPEN and not breakers.count(id) and not self._probes.get(id):
-                self._propose_transition(row, name, CLOSED, 0.0, "")  # nobody goes there any more
+                self._propose_transition(row, name, CLOSED, 0.0, "")  # The destination is no longer used.
                 return
             self._propose_transition(row, name, HALF_OPEN, self._rules.probe_s, "")
             return
@@ -241,14 +242,14 @@ class BreakerController:
         if row is not None and row.since == since:
             self.reconcile(id)
 
-    # ---- for people ------------------------------------------------------------------------------------------
+    # ---- Views ---------------------------------------------------------------------------------------------
 
     def views(self) -> list[BreakerView]:
-        """Every breaker that is not closed or holds something, and those with calls in their window."""
+        """Return the breakers that have a row in the state or calls in their window."""
         return breaker_views(self._state, self._windows, self._leader.cluster_time)
 
     def name_for(self, id: str) -> BreakerName | None:
-        """What a breaker of `views` is for."""
+        """Return the name of the breaker that `views` lists under this id, or None."""
         for view in self.views():
             if view.id == id:
                 return BreakerName(view.tenant, view.step_type, view.destination)
@@ -256,7 +257,7 @@ class BreakerController:
 
 
 def breaker_views(state: State, windows: CallWindows, now: float) -> list[BreakerView]:
-    """Those that are open first, then by name."""
+    """Return the breaker views sorted by name, with the closed ones last."""
     counted = {name.id: (name, window.counts(now)) for name, window in windows.items()}
     views = []
     for id in {*state.breakers.rows, *counted}:

@@ -1,4 +1,4 @@
-"""What is ready goes into the ready queues, from there to a worker with a free slot, and is watched while it runs."""
+"""Queues ready attempts, dispatches them to workers with free slots, and monitors them while they run."""
 
 from __future__ import annotations
 
@@ -42,15 +42,15 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _REQUEUE_BATCH_SIZE: Final = 2_000
-"""Waiting attempts, after a change of rules: some milliseconds of the loop."""
+"""The number of attempts that are requeued per loop iteration after a rule change. That takes a few milliseconds."""
 _SIZED_EVERY_S: Final = 0.1
-"""Between two looks at attempts with a size while nothing is known to have changed for them: a look takes long."""
+"""The interval between scheduling passes for attempts with `resources` while nothing changes. A pass is expensive."""
 _WAIT_CHARS_MAX: Final = 1000
 _SANDBOX_ONLY_LABELS: Final = (with_sandbox_label((), True), ())
 
 
 class Dispatcher:
-    """Fills the scheduler and empties it. Part of the leader, in a file of its own."""
+    """Feeds ready attempts to the leader's scheduler, and sends its assignments to the workers."""
 
     def __init__(self, leader: Leader, replica: Replica, settings: Settings) -> None:
         self._leader = leader
@@ -64,24 +64,25 @@ class Dispatcher:
         self._scheduler.on_withdrawn = self.schedule
         self.metrics = TaskMetrics()
         self.on_dispatched: Callable[[ReadyAttempt, str, float], None] | None = None
-        """(attempt, its queue, cluster time), for those whose execution is traced."""
+        """Called with (attempt, queue, cluster time) when an attempt of a traced execution is dispatched."""
         self.heartbeats = HeartbeatMonitor()
-        self._start_deadlines: set[AttemptKey] = set()  # under a schedule_to_start_s
+        self._start_deadlines: set[AttemptKey] = set()  # Attempts with a `schedule_to_start_s`.
         self._heartbeat_check: asyncio.TimerHandle | None = None
         self._heartbeat_check_at = math.inf
         self.sandbox_rules: Final = StepRuleCache()
         self._changes: tuple[int, int] | None = (
-            None  # of rules and of quotas, when what waits was last looked at
+            None  # The change counters of rules and quotas when they were last loaded.
         )
         self._has_preemptible = False
-        self._share: float | None = None  # of tenants without one: they have none until some tenant has
-        self._is_plain = False  # there is nothing of all that
-        self._sized_at = -math.inf  # when those with a size were last looked at
+        # The default share of a tenant. It is None until some tenant has a share.
+        self._share: float | None = None
+        self._is_plain = False  # True without rules, quotas, shares, preemptible workers and drills.
+        self._sized_at = -math.inf  # Time of the last pass for attempts with `resources`.
         self._sized_again: asyncio.TimerHandle | None = None
-        self._to_requeue: list[AttemptKey] = []  # they waited when the rules changed; the first one last
+        self._to_requeue: list[AttemptKey] = []  # Attempts queued under the old rules, in reverse order.
 
     def clear(self) -> None:
-        """Another leader, another picture."""
+        """Reset the dispatcher after a leadership change."""
         self.heartbeats.clear()
         self._start_deadlines.clear()
         self._to_requeue = []
@@ -91,7 +92,9 @@ class Dispatcher:
         self._heartbeat_check, self._heartbeat_check_at = None, math.inf
 
     def push(self, ready: ReadyAttempt, *, again: bool = False) -> None:
-        """Into the ready queues; `again`: it had its turn, and certainly did not run."""
+        """Queue a ready attempt. With `again`, it goes to the front, because it had its turn and certainly
+        did not run.
+        """
         if ready.execution.paused is not None or ready.execution.is_migrating:
             self._submit(c.AttemptWithheld(*key_of(ready)))
             return
@@ -135,7 +138,7 @@ class Dispatcher:
         )
 
     def labels_for(self, ready: ReadyAttempt) -> tuple[Labels, Labels]:
-        """(required, preferred) of a worker that is to run it."""
+        """Return the (required, preferred) labels of a worker for this attempt."""
         program, segment, rights = ready.program, ready.attempt.segment, self._replica.state.rights
         policy, pin = program.policies[segment], program.segments[segment].package
         needs_sandbox = bool(rights.texts) and self.sandbox_rules.needs_sandbox(rights, ready)
@@ -153,7 +156,7 @@ class Dispatcher:
         return with_sandbox_label(required, needs_sandbox), preferred
 
     def requeue_if_rules_changed(self) -> None:
-        """If they or the quotas have changed, nothing is handed out until all attempts wait where they belong."""
+        """Requeue all waiting attempts if the rules or quotas have changed. Dispatch pauses until that is done."""
         state = self._replica.state
         if (state.rights.text_changes, state.access.quota_changes) != self._changes:
             self._load_rules()
@@ -161,13 +164,13 @@ class Dispatcher:
             self.schedule()
 
     def on_preemptible_worker(self) -> None:
-        """A pre-emptible worker has come. Until the first one does, writes need no lanes of their own."""
+        """Start keeping writes off preemptible workers. Writes need no separate lanes until the first one joins."""
         if not self._has_preemptible:
             self._has_preemptible = True
             self.requeue_all()
 
     def requeue_all(self) -> None:
-        """Attempts ask something else of workers than when they were lined up."""
+        """Requeue all waiting attempts, because their requirements for a worker have changed."""
         self._changes = None
         self.requeue_if_rules_changed()
 
@@ -187,7 +190,7 @@ class Dispatcher:
                 self._enqueue(ready, anew=True)
 
     def _set_start_deadline(self, key: AttemptKey, within_s: float) -> None:
-        """The timer knows the key alone: it may outlive the execution by months."""
+        """Start the `schedule_to_start_s` timer. It holds only the key, as it may outlive the execution by months."""
         self._start_deadlines.add(key)
         self._leader.later_in_cluster_time(key, within_s, lambda: self._on_start_deadline(key))
 
@@ -197,20 +200,20 @@ class Dispatcher:
             self._leader.cancel_in_cluster_time(key)
 
     def _on_start_deadline(self, key: AttemptKey) -> None:
-        """An attempt has waited as long as its schedule_to_start_s allows. It certainly did not run."""
+        """Fail an attempt that has waited longer than its `schedule_to_start_s`. It certainly did not run."""
         self._start_deadlines.remove(key)
         ready = self._scheduler.waiting(key)
         if ready is None or ready.attempt.stage != Stage.ACTIVE or not is_current(ready):
-            return  # a write that waits for its grant is looked at again when it has it
+            return  # A write that waits for its grant is checked again once it has it.
         why = self._scheduler.why_not_taken(key)
         self._scheduler.withdraw(key)
         text = f"no worker took the step within its schedule_to_start_s: {why}"
         self._submit(c.Completed(*key, self._leader.reports.failure_result(key, "schedule_to_start", text)))
 
     def stop(self, key: AttemptKey) -> None:
-        """The state wants no result of this attempt any more: end it wherever it is."""
+        """Withdraw or stop an attempt whose result is no longer needed."""
         if not self._withdraw(key):
-            # who has none of it has reported, or a requeue is about to find it ending
+            # If no worker has it, it was already reported, or a requeue will soon see that it is ending.
             self._scheduler.stop(key)
 
     def let_end(self, key: AttemptKey) -> None:
@@ -235,7 +238,7 @@ class Dispatcher:
         return x is not None and x.ending == "cancelled"
 
     def _withdraw(self, key: AttemptKey) -> bool:
-        """Take it out of the ready queues; False: it is not there."""
+        """Remove the attempt from the ready queues, and return whether it was there."""
         if self._start_deadlines:
             self._clear_start_deadline(key)
         waiting = self._scheduler.withdraw(key)
@@ -246,7 +249,7 @@ class Dispatcher:
         return True
 
     def schedule(self) -> None:
-        """Hand out what waits, when this turn of the loop is over."""
+        """Schedule a dispatch pass for the next iteration of the event loop."""
         if not self._scheduled and self._leader.is_leading:
             self._scheduled = True
             self._loop.call_soon(self._dispatch)
@@ -288,7 +291,7 @@ class Dispatcher:
                         "error": error.message,
                     },
                 )
-                worker.capacity = worker.credits = 0  # until it says otherwise
+                worker.capacity = worker.credits = 0  # Until the worker reports capacity again.
                 for ready in batch:
                     self._scheduler.release(worker.id, key_of(ready))
                     self.push(ready, again=True)
@@ -313,7 +316,9 @@ class Dispatcher:
     def _assign_with_sized(
         self, now: float, count_max: int | None, at: float
     ) -> tuple[list[tuple[Worker, list[ReadyAttempt]]], list[AttemptKey]]:
-        """These come first: they know when a quota is rather for a step without a size, and not the other way round."""
+        """Assign attempts with `resources` first, because only that pass knows when to yield quota to the
+        other kind.
+        """
         scheduler = self._scheduler
         batches, grants = scheduler.assign_sized(now, count_max, at=at)
         for assign in (scheduler.assign, *[scheduler.assign_sized] * scheduler.has_yielded):
@@ -326,7 +331,7 @@ class Dispatcher:
         return batches, grants
 
     def _is_turn_of_sized(self, at: float) -> bool:
-        """If not, it comes soon."""
+        """Return whether a pass for attempts with `resources` is due. If it is not, schedule one."""
         if (
             self._scheduler.needs_sized_pass
             or self._scheduler.quotas.has_freed_quota
@@ -344,13 +349,13 @@ class Dispatcher:
         self.schedule()
 
     def _request_grants(self, grants: list[AttemptKey]) -> None:
-        """Writes above the window are handed out when that is committed."""
+        """Propose grants for writes beyond the window. They are dispatched once the grant is committed."""
         self._submit(c.GrantWrites(grants))
         if self._placement.latencies.is_spread:
             self._placement.record_grant_wait(grants)
 
     def watch_heartbeats(self, ready: ReadyAttempt) -> None:
-        """From now on, if its step has to send them."""
+        """Start monitoring the attempt's heartbeats, if its step requires them."""
         policy = ready.program.policies[ready.attempt.segment]
         if policy is not None and policy.heartbeat_s is not None:
             now = self._loop.time()
@@ -358,7 +363,7 @@ class Dispatcher:
             self._check_heartbeats_by(now + policy.heartbeat_s)
 
     def on_heartbeats(self, heartbeats: Iterable[TaskHeartbeat]) -> None:
-        """Signs of life from a worker."""
+        """Record task heartbeats from a worker."""
         now = self._loop.time()
         for beat in heartbeats:
             key = (beat.execution_id, beat.segment, beat.path, beat.attempt)
@@ -368,20 +373,20 @@ class Dispatcher:
             self.heartbeats.record(key, beat.details, now)
             if beat.waits_for:
                 if key not in worker.waiting:
-                    self.schedule()  # it leaves its room to another
+                    self.schedule()  # A waiting attempt frees capacity for another one.
                 worker.waiting[key] = beat.waits_for[:_WAIT_CHARS_MAX], now
                 self.heartbeats.extend_for_wait(key, now)
             elif beat.waits_for is not None:
                 worker.waiting.pop(key, None)
 
     def waits_for(self, key: AttemptKey) -> str:
-        """What its worker has lately said that it waits for; "": nothing."""
+        """Return what the attempt waits for, if its worker reported that recently, or ""."""
         worker = self._scheduler.worker_of(key)
         text, heard_at = ("", 0.0) if worker is None else worker.waiting.get(key, ("", 0.0))
         return text if self._loop.time() - heard_at < WAIT_REPORT_TTL_S else ""
 
     def _check_heartbeats_by(self, due: float) -> None:
-        """Look for silent attempts then, unless that is done before."""
+        """Schedule a heartbeat check for `due`, unless an earlier one is scheduled."""
         now = self._loop.time()
         at = max(due, now + self._settings.heartbeat_check_s)
         if at >= self._heartbeat_check_at:
@@ -392,7 +397,7 @@ class Dispatcher:
         self._heartbeat_check_at = at
 
     def _check_heartbeats(self) -> None:
-        """End attempts that are silent; their report is then the error `timeout`."""
+        """Cancel attempts that have missed their heartbeat. They are then reported with the error `timeout`."""
         self._heartbeat_check, self._heartbeat_check_at = None, math.inf
         for key in self.heartbeats.overdue(self._loop.time()):
             self._scheduler.cancel(key)
@@ -401,14 +406,14 @@ class Dispatcher:
             self._check_heartbeats_by(due)
 
     def frame(self, ready: ReadyAttempt, now: float) -> TaskFrame:
-        """What goes to the worker."""
+        """Build the task frame that is sent to the worker."""
         x, program, segment = ready.execution, ready.program, ready.attempt.segment
         deadline = program.timeouts[segment]
         if x.deadline:
             left = max(x.deadline - now, 0.0) + self._settings.deadline_grace_s
             deadline = left if deadline is None else min(deadline, left)
         effect: Effect = program.segments[segment].effect  # type: ignore[assignment]
-        workflow = x.workflow_id if x.workflow_version else ""  # as `workflow_for_steps`, without its call
+        workflow = x.workflow_id if x.workflow_version else ""  # Inlines `workflow_for_steps`.
         if x.workflow_version == DRAFT_VERSION:
             workflow = workflow_for_steps(x)
         state = self._replica.state

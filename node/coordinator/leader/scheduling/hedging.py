@@ -1,12 +1,12 @@
-"""Hedging: an attempt that takes longer than 95 of 100 did is given to a second worker; the first result counts.
+"""Hedging: an attempt that exceeds its step's p95 is also sent to a second worker, and the first result wins.
 
-For steps whose policy asks for it, and that write nothing. Both workers have the same attempt, so the state needs no
-rule of its own: the report that is applied first ends the attempt, the other one is fenced. Its worker is told to stop
-when the first report is committed. When one of the two reports a failure, or is lost, nothing follows: the other one
-decides.
+This applies to steps that enable it in their policy and do not write. Both workers run the same attempt, so the state
+machine needs no extra rule: the first applied report ends the attempt, and the other is fenced. The slower worker is
+stopped once the first report is committed. If one worker fails or is lost, the other one decides the outcome.
 
-What is learned and what is out is volatile: a new leader knows only what workers report, keeps one of the two and stops
-the other, and learns anew. Until it has seen enough attempts it goes by the p95 of the recorded ones (expected.py).
+Nothing here is replicated. A new leader learns of hedged attempts from the workers, keeps one copy, and stops the
+other. Until it has measured enough attempts, it uses the p95 from the history (see
+node/coordinator/leader/reads/eta.py).
 """
 
 from __future__ import annotations
@@ -30,40 +30,39 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_SAMPLES_MAX: Final = 200  # durations of a step: those of its last attempts
-_STEPS_MAX: Final = 1000  # that are measured; the one that was asked for least lately goes
-_EARLY_S: Final = 0.002  # that a timer of the loop may ring before its time
-_BURST_MAX: Final = 10.0  # second attempts that may go at once after a quiet time
+_SAMPLES_MAX: Final = 200  # Recent durations stored per step.
+_STEPS_MAX: Final = 1000  # Steps that are measured. The least recently used one is evicted.
+_EARLY_S: Final = 0.002  # How early an event loop timer may fire.
+_BURST_MAX: Final = 10.0  # Hedges that may be sent at once after a quiet period.
 
 
 class RecentDurations:
-    """How long the last attempts of one step took, from hand-out to report."""
+    """The durations of one step's most recent attempts, from dispatch to report."""
 
     __slots__ = ("_added_since_sort", "_last", "_p95")
 
     def __init__(self) -> None:
         self._last: deque[float] = deque(maxlen=_SAMPLES_MAX)
         self._p95 = 0.0
-        self._added_since_sort = 0  # durations that the p95 does not know yet
+        self._added_since_sort = 0  # Samples that the p95 does not include yet.
 
     def add(self, duration_s: float) -> None:
-        """One more has ended."""
         self._last.append(duration_s)
         self._added_since_sort += 1
 
     def p95_s(self, sample_min: int) -> float | None:
-        """None while there are too few."""
+        """Return the 95th percentile, or None if there are fewer than `sample_min` samples."""
         count = len(self._last)
         if count < sample_min:
             return None
-        if self._added_since_sort * 20 >= count:  # sorting for each of them would be felt
+        if self._added_since_sort * 20 >= count:  # Sorting after every sample would be too slow.
             self._p95 = sorted(self._last)[min(count * 95 // 100, count - 1)]
             self._added_since_sort = 0
         return self._p95
 
 
 class HedgeController:
-    """Owner of what is measured, and of who waits for a second worker. Part of the leader, in a file of its own."""
+    """Measures the durations of hedged steps, and sends slow attempts to a second worker."""
 
     def __init__(self, leader: Leader, settings: Settings) -> None:
         self._leader = leader
@@ -71,23 +70,23 @@ class HedgeController:
         self._loop = asyncio.get_running_loop()
         self._steps: dict[tuple[bytes, int], RecentDurations] = {}
         self.dispatched_at: dict[AttemptKey, float] = {}
-        """Attempts that may be hedged -> when they were handed out."""
-        self._untimed: dict[AttemptKey, ReadyAttempt] = {}  # those of them whose p95 is not known yet
+        """The dispatch time of each attempt that may be hedged."""
+        self._untimed: dict[AttemptKey, ReadyAttempt] = {}  # Dispatched attempts whose p95 is not known yet.
         self._due: list[tuple[float, AttemptKey]] = []
         self._alarm_at = float("inf")
         self._tokens = 1.0
         self.sent_total = 0
-        """Second workers that were given an attempt."""
+        """The number of hedges that were sent."""
 
     def clear(self) -> None:
-        """Another leader, another picture. What steps take stays true."""
+        """Forget the attempts after a leadership change. The measured durations remain valid."""
         self.dispatched_at.clear()
         self._untimed.clear()
         self._due.clear()
         self._alarm_at = float("inf")
 
     def on_dispatched(self, ready: ReadyAttempt) -> None:
-        """A worker has this attempt; its step may be hedged."""
+        """Start timing a dispatched attempt of a step that may be hedged."""
         now = self._loop.time()
         key = key_of(ready)
         self.dispatched_at[key] = now
@@ -95,8 +94,11 @@ class HedgeController:
         self._watch(key, ready, fetch=True)
 
     def on_durations_fetched(self, subject: DurationKey, cached: CachedDurations) -> None:
-        """Usual times have come: what was handed out before may be late by them. Tables that were behind are asked
-        again for an attempt that still hangs: there may be no next one to ask."""
+        """Set hedge timers for running attempts whose historical durations have just arrived.
+
+        If the analytics tables were lagging, fetch again later. There may be no further attempt to trigger that for one
+        that hangs.
+        """
         self._watch_untimed(subject, fetch=False)
         if self._untimed and cached.is_partial:
             wait_s = cached.old_at - self._leader.cluster_time + 2 * _EARLY_S
@@ -127,17 +129,17 @@ class HedgeController:
             found = RecentDurations()
             if len(self._steps) >= _STEPS_MAX:
                 del self._steps[next(iter(self._steps))]
-        self._steps[step] = found  # at the end: used last
+        self._steps[step] = found  # Most recently used last.
         return found
 
     def _set_alarm(self) -> None:
-        """Look again when the next one is late. One that is set for later rings too, and finds that it was replaced."""
+        """Set a timer for the next deadline. A superseded timer still fires, but does nothing."""
         if self._due and self._due[0][0] < self._alarm_at:
             self._alarm_at = self._due[0][0]
             self._leader.later(max(self._alarm_at - self._loop.time(), 0.0), self._hedge_overdue)
 
     def _hedge_overdue(self) -> None:
-        """Give a second worker to what is late."""
+        """Send each overdue attempt to a second worker."""
         now = self._loop.time()
         if now < self._alarm_at - _EARLY_S:
             return
@@ -146,14 +148,14 @@ class HedgeController:
             _, key = heapq.heappop(self._due)
             worker = self._leader.scheduler.worker_of(key)
             if key not in self.dispatched_at or worker is None:
-                continue  # it has ended
+                continue  # The attempt has ended.
             ready = worker.running[key]
             if is_current(ready) and not self._hedge(ready):
                 heapq.heappush(self._due, (now + self._settings.hedge_retry_s, key))
         self._set_alarm()
 
     def _hedge(self, ready: ReadyAttempt) -> bool:
-        """False: not now. Only what would stand idle is used, and no more than the share."""
+        """Try to hedge the attempt, and return whether it was sent. Uses only idle capacity, within `hedge_share`."""
         leader = self._leader
         if self._tokens < 1.0 or len(leader.scheduler) or ready.execution.paused is not None:
             return False
@@ -168,7 +170,7 @@ class HedgeController:
             return False
         try:
             worker.sink.submit([leader.dispatcher.frame(ready, leader.cluster_time)])
-        except ThaiyyalError:  # its link is full
+        except ThaiyyalError:  # The peer connection's buffer is full.
             return False
         leader.scheduler.assign_hedge(ready, worker)
         self._tokens -= 1.0
@@ -184,10 +186,10 @@ class HedgeController:
         )
         return True
 
-    # ---- reports ----------------------------------------------------------------------------------------------
+    # ---- Reports -------------------------------------------------------------------------------------------
 
     def on_ended(self, ready: ReadyAttempt, *, succeeded: bool) -> None:
-        """An attempt that may be hedged has no worker any more."""
+        """Stop tracking an attempt that no worker runs any more, and record its duration if it succeeded."""
         key = key_of(ready)
         since = self.dispatched_at.pop(key, None)
         self._untimed.pop(key, None)
@@ -195,8 +197,10 @@ class HedgeController:
             self._durations(ready).add(self._loop.time() - since)
 
     def on_first_result(self, ready: ReadyAttempt, receipt: CommitReceipt | None) -> CommitReceipt:
-        """A result has come while another worker has the attempt too. The answer goes with its command: when that is
-        committed the other one is told to stop, and `receipt` is settled."""
+        """Return the receipt for the first result of a hedged attempt.
+
+        Submit it with the result's command. On commit, it stops the other worker and settles `receipt`.
+        """
         key = key_of(ready)
         if receipt is not None:
             receipt.add()

@@ -1,7 +1,8 @@
-"""Which lane is next while slots are handed out. Pure.
+"""Orders the lanes during one scheduling pass.
 
-A hand-out changes the turn of its queue, and so the rank of all its lanes alike. So the lanes of a queue are ranked
-among themselves without it, and the queues by their first lanes: each tenant with a quota has a lane of its own.
+A dispatch advances its queue's turn, which changes the rank of all lanes of that queue equally. There can be many,
+since each tenant with a quota has its own lane. Lanes are therefore ranked within their queue without the turn, and
+queues are ranked by their first lane.
 """
 
 from __future__ import annotations
@@ -13,18 +14,18 @@ from node.coordinator.leader.scheduling.lanes import OWED_RANK, Lane, Rank, Read
 
 
 class LaneOrder:
-    """Of one round of hand-outs. Ranks that have become less urgent are found out when they come first."""
+    """A two-level heap of lanes. A rank that has become less urgent is corrected when it reaches the top."""
 
     def __init__(self, lanes: Iterable[Lane], horizon: float, aging_every: int) -> None:
         self._horizon = horizon
         self._aging_every = aging_every
         self._lanes: dict[ReadyQueue, list[tuple[Rank, int, Lane]]] = {}
         self._queues: list[tuple[Rank, int, ReadyQueue]] = []
-        self.count = 0  # of lanes that are left
+        self.count = 0  # The number of remaining lanes.
         self._rank_all(lanes)
 
     def first(self) -> Lane | None:
-        """None: no lane is left."""
+        """Return the most urgent lane, or None if none remains."""
         queues = self._queues
         while queues:
             listed, _, queue = queues[0]
@@ -38,12 +39,12 @@ class LaneOrder:
         return None
 
     def drop(self, first: Lane) -> None:
-        """It gets nothing more in this round."""
+        """Remove the first lane for the rest of this pass."""
         heapq.heappop(self._lanes[first.queue])
         self.count -= 1
 
     def rerank(self) -> None:
-        """Ranks may have become more urgent."""
+        """Recompute all ranks, because some may have become more urgent."""
         self._rank_all([lane for lanes in self._lanes.values() for _, _, lane in lanes])
 
     def _rank_all(self, lanes: Iterable[Lane]) -> None:

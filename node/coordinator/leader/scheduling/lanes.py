@@ -1,4 +1,8 @@
-"""Who is next in a queue: lanes by label, levels by priority, lines by flow. scheduler.py tells the order."""
+"""The data structures of the ready queues.
+
+A queue has one lane per set of labels, a lane has one level per priority, and a level has one FIFO per flow. Flows
+share a queue by weighted fair queueing. scheduler.py describes the resulting order.
+"""
 
 from __future__ import annotations
 
@@ -16,70 +20,78 @@ PRIORITIES: Final = 10
 WEIGHT_MIN: Final = 0.001
 WEIGHT_MAX: Final = 1000.0
 IDLE_LANES_MAX: Final = 256
-"""Lanes without work that are kept for what comes next; above it they go."""
+"""Maximum number of empty lanes that are retained for reuse."""
 IDLE_ACCOUNTS_MAX: Final = 1024
-"""Flows without work that are kept although they have nothing to remember."""
-STALE_MAX: Final = 1024  # withdrawn attempts that a list may hold beside as many as wait in it
-AGED_RANK: Final = -PRIORITIES  # rank of what has waited long enough; that of priority p is -p
-OWED_RANK: Final = AGED_RANK - 1  # rank of a write that had its turn
+"""Maximum number of idle flows whose accounts are retained although they carry no balance."""
+STALE_MAX: Final = 1024  # How far withdrawn entries may outnumber waiting ones in a list.
+AGED_RANK: Final = -PRIORITIES  # The rank of an attempt that has aged. Priority p has rank -p.
+OWED_RANK: Final = AGED_RANK - 1  # The rank of a write that has already had its turn.
 SURCHARGE_S_MAX: Final = 60.0
-"""Of one attempt that took longer than was thought: others may have come only when it was nearly over."""
+"""The largest extra charge for an attempt that overran its estimate. Other flows may have arrived only near
+its end.
+"""
 CREDIT_S_MAX: Final = 5.0
-"""By so much a flow that was charged too much, or passed over, may fall behind the others: nobody saves up."""
+"""The most credit that an overcharged or skipped flow can build up, so that no flow can save for a burst."""
 
 Labels = tuple[tuple[str, str], ...]
 """Sorted (name, value) pairs."""
 SANDBOX_LABEL: Final = ("", "walls")
-"""Among required labels: the worker has to have walls (walled.py). No label of a worker stands for that."""
+"""A pseudo-label that requires a worker with a sandbox (see sandbox_rules.py). No real label satisfies it."""
 PACKAGE_LABEL: Final = "="
-"""The name of a required label whose value is a pin: the worker has to have that package."""
+"""The name of a pseudo-label that requires the worker to have a package. Its value is the package's pin."""
 NON_PREEMPTIBLE_LABEL: Final = ("", "a node that is not pre-emptible")
-"""Among required labels, as WALLS: of a write that does not ask for such a node."""
+"""A pseudo-label that keeps a write off preemptible nodes, unless its step requests one."""
 NO_DRILL_LABEL: Final = ("", "a node that no drill keeps from writes")
-"""The same: of every write, while there is a drill."""
+"""A pseudo-label that every write has during a drill. It excludes the nodes on which the drill blocks writes."""
 
 
 class LaneClaim(NamedTuple):
-    """What the attempts of a lane take beside their turn."""
+    """The resources and quota that the attempts of a lane use."""
 
-    size: ResourceSize | None  # None: a slot
-    tenant: str  # whose quota they count against; "": there is none
-    step: tuple[bytes, int] | None = None  # with a size, (plan, segment): a short one may pass a long one
+    size: ResourceSize | None  # None means one slot.
+    tenant: str  # The tenant whose quota applies, or "".
+    # (plan, segment) if there is a size, so that a short step can overtake a long one.
+    step: tuple[bytes, int] | None = None
 
 
 LaneKey = tuple[str, Labels, Labels, LaneClaim | None]
 """(queue, required labels, preferred labels, claim)."""
 Rank = tuple[int, int, int, float, float, int]
-"""(-priority, turn of the queue, 0 in front or 1, what the flow has had, the same within its tenant, number): the least
-goes first."""
+"""The sort key of a lane's next attempt. The smallest goes first.
+
+The items are: -priority, the queue's turn, 0 if at the front or else 1, the flow's virtual time, its virtual time
+within its tenant, and the sequence number.
+"""
 
 
 def with_sandbox_label(required: Labels, needs_sandbox: bool) -> Labels:
-    """These labels, with WALLS or without."""
+    """Return the labels with `SANDBOX_LABEL` added or removed."""
     others = tuple([each for each in required if each != SANDBOX_LABEL]) if required else ()
     return (SANDBOX_LABEL, *others) if needs_sandbox else others
 
 
 class FlowAccount:
-    """How much time a flow has had of a queue at one priority, in all lanes, divided by its weight."""
+    """Tracks a flow's virtual time: its service time in one queue and priority, over all lanes, divided by
+    its weight.
+    """
 
     __slots__ = ("inner", "key", "ledger", "lines", "share", "virtual_time", "waiting")
 
     def __init__(self, key: str, ledger: FairShareLedger) -> None:
         self.key = key
         self.ledger = ledger
-        self.share = 1.0  # what one second counts: 1 / weight
+        self.share = 1.0  # The cost of one second: 1 / weight.
         self.virtual_time = ledger.now
         self.waiting = 0
-        self.lines: dict[PriorityLevel, FlowQueue] = {}  # that are listed
-        self.inner: FairShareLedger | None = (
-            None  # of a tenant with a share: the flows among which that is divided
-        )
+        self.lines: dict[PriorityLevel, FlowQueue] = {}  # The flow's queues that are in a level's heap.
+        self.inner: FairShareLedger | None = None  # For a tenant with a share: the flows that divide it.
 
     def charge(self, cost_s: float, *, is_in_turn: bool = True) -> None:
-        """One more hand-out, which is likely to occupy so much. Not in turn: others have had less, and could go."""
+        """Charge the estimated cost of a dispatch. `is_in_turn` is false if it overtakes flows that have
+        had less time.
+        """
         virtual_time, now = self.virtual_time, self.ledger.now
-        if virtual_time < now:  # it was passed over, as it waited for a quota or for other workers
+        if virtual_time < now:  # The flow was skipped while it waited for quota or other workers.
             virtual_time = max(virtual_time, now - CREDIT_S_MAX * self.share)
         elif is_in_turn:
             self.ledger.now = virtual_time
@@ -88,7 +100,7 @@ class FlowAccount:
             self.ledger.highest = virtual_time
 
     def correct_charge(self, more_s: float) -> None:
-        """An attempt has occupied so much more than it was charged, or less."""
+        """Correct a charge by the difference between the actual and the estimated cost, which may be negative."""
         least = min(self.virtual_time, self.ledger.now - CREDIT_S_MAX * self.share)
         self.virtual_time = max(self.virtual_time + self.share * min(more_s, SURCHARGE_S_MAX), least)
         self.ledger.highest = max(self.ledger.highest, self.virtual_time)
@@ -98,19 +110,22 @@ class FlowAccount:
 
 
 class FairShareLedger:
-    """The accounts of one queue and priority. `now`: what the flow that was served last had before. When
-    nothing waits all begin alike, with the `most` that one has had: what it took then, nobody else wanted."""
+    """The flow accounts of one queue and priority.
+
+    `now` is the virtual time that the last served flow had before it was charged. When nothing waits, all flows restart
+    from the `highest` virtual time, because nobody competed for the time that was used until then.
+    """
 
     __slots__ = ("_prune_at", "accounts", "highest", "now", "waiting")
 
     def __init__(self) -> None:
-        self._prune_at = 2 * IDLE_ACCOUNTS_MAX  # accounts at which idle ones are looked for
+        self._prune_at = 2 * IDLE_ACCOUNTS_MAX  # The number of accounts that triggers pruning.
         self.accounts: dict[str, FlowAccount] = {}
         self.now = self.highest = 0.0
         self.waiting = 0
 
     def account(self, flow: str, weight: float) -> FlowAccount:
-        """Of a flow that has one more waiting. Its weight is the one that was said last."""
+        """Count one more waiting attempt of the flow, and return its account. The most recent weight applies."""
         if not self.waiting:
             self.now = self.highest
         self.waiting += 1
@@ -127,42 +142,44 @@ class FairShareLedger:
         return found
 
     def _prune_idle(self) -> None:
-        """Drop idle accounts that would begin anew anyway."""
+        """Drop idle accounts that would be reset on their next use anyway."""
         accounts = self.accounts.values()
         retained = {
             account.key: account for account in accounts if account.waiting or account.virtual_time > self.now
         }
-        if (
-            len(retained) > IDLE_ACCOUNTS_MAX
-        ):  # too many remember something: the idle ones lose up to one hand-out
+        # Too many have a balance, so drop all idle ones. The error is at most one dispatch.
+        if len(retained) > IDLE_ACCOUNTS_MAX:
             retained = {key: account for key, account in retained.items() if account.waiting}
         self.accounts = retained
         self._prune_at = 2 * max(len(retained), IDLE_ACCOUNTS_MAX)
 
 
 class ReadyQueue:
-    """What the lanes of one queue share."""
+    """The state that the lanes of one queue share."""
 
     __slots__ = ("_aged", "_aged_s", "dispatched_total", "lanes", "ledgers", "name", "since_aged", "turn")
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.dispatched_total = 0
-        self.turn = 0  # number of the hand-out that it had last
+        self.turn = 0  # The sequence number of its latest dispatch.
         self.ledgers: list[FairShareLedger | None] = [None] * PRIORITIES
-        self.since_aged = 1 << 30  # hand-outs since the last one to what had aged
-        self._aged: FlowAccount | None = None  # that had this one
-        self._aged_s = 0.0  # what the flows that it passed are still to have
+        self.since_aged = 1 << 30  # Dispatches since the last one to an aged attempt.
+        self._aged: FlowAccount | None = None  # The flow of that aged attempt.
+        self._aged_s = 0.0  # The time still owed to the flows that it overtook.
         self.lanes = 0
 
     def give_to_aged(self, account: FlowAccount, cost_s: float, aging_s: float, aging_every: int) -> None:
-        """The turn of what has aged is taken. Among flows of one priority it is that part of the time too, not only
-        of the hand-outs: else an old backlog of long tasks would have nearly all of it."""
+        """Record a dispatch to an aged attempt.
+
+        Within one priority, aged attempts are limited to their share of the time as well as of the dispatches.
+        Otherwise an old backlog of long tasks would take almost all of the time.
+        """
         self.since_aged = 0
         self._aged, self._aged_s = account, min(cost_s * (aging_every - 1), aging_s)
 
     def give_to_other(self, account: FlowAccount, cost_s: float, aging_every: int) -> bool:
-        """A hand-out between two of those turns. True: the next one is such a turn."""
+        """Record a regular dispatch, and return whether the next turn belongs to an aged attempt."""
         is_due = self.since_aged + 2 >= aging_every
         if self._aged is not None and account is not self._aged and account.ledger is self._aged.ledger:
             self._aged_s -= cost_s
@@ -172,7 +189,7 @@ class ReadyQueue:
         return is_due
 
     def ledger_of(self, priority: int) -> FairShareLedger:
-        """The accounts of one priority."""
+        """Return the ledger of a priority, creating it if needed."""
         found = self.ledgers[priority]
         if found is None:
             found = self.ledgers[priority] = FairShareLedger()
@@ -180,7 +197,7 @@ class ReadyQueue:
 
 
 class LaneEntry(Struct, eq=False):
-    """An attempt in a lane. `ready` is None when it was taken or withdrawn: lists that hold it pass over it."""
+    """An attempt that waits in a lane. Removal is lazy: it sets `ready` to None, and lists then skip the entry."""
 
     key: AttemptKey
     ready: ReadyAttempt | None
@@ -190,30 +207,34 @@ class LaneEntry(Struct, eq=False):
     number: int
     since: float
     front: bool
-    is_owed: bool  # a write that had its turn: it is granted, so a crash leaves it in doubt while it waits
-    granted_for: str = ""  # the worker whose slot was kept for it
-    inner: FlowAccount | None = None  # of its flow, where `account` is that of its tenant
-    charged_s: float | None = None  # when it had its turn
-    has_aged_turn: bool = False  # a worker was kept for it: that was the turn of what has aged
+    is_owed: bool  # A granted write that has had its turn. A crash leaves it in doubt even while it waits.
+    granted_for: str = ""  # The worker whose slot was reserved for it.
+    inner: FlowAccount | None = None  # The flow's account, if `account` is the tenant's.
+    charged_s: float | None = None  # Set when it has had its turn.
+    has_aged_turn: bool = False  # Reserving a worker for it has used the aging turn.
 
 
 class FlowQueue:
-    """What one flow has waiting at one priority in one lane."""
+    """The waiting attempts of one flow, at one priority in one lane."""
 
     __slots__ = ("account", "entries", "inner", "listing")
 
     def __init__(self, account: FlowAccount) -> None:
         self.account = account
         self.entries: deque[LaneEntry] = deque()
-        self.inner = PriorityLevel() if account.inner is not None else None  # has them instead
+        # If set, this holds the entries instead.
+        self.inner = PriorityLevel() if account.inner is not None else None
         self.listing: tuple[float, int, FlowQueue] | None = (
-            None  # in the heap of its level; others there are stale
+            None  # The current item in the level's heap. Any other items are stale.
         )
 
 
 class PriorityLevel:
-    """One priority of a lane. The heap holds lines by what their flow had when they were put there. That grows,
-    or the line is listed again."""
+    """The attempts of one priority in a lane.
+
+    The heap orders flows by their virtual time when they were pushed. An increase is corrected lazily, and a decrease
+    requires `reposition`.
+    """
 
     __slots__ = ("count", "front", "heap", "lines", "stale")
 
@@ -225,7 +246,7 @@ class PriorityLevel:
         self.heap: list[tuple[float, int, FlowQueue]] = []
 
     def push(self, entry: LaneEntry) -> None:
-        """Last of its line, or of those in front."""
+        """Append the entry to its flow, or to the front list."""
         self.count += 1
         if entry.front:
             self.front.append(entry)
@@ -234,7 +255,7 @@ class PriorityLevel:
 
     def _enqueue(self, entry: LaneEntry, account: FlowAccount) -> None:
         line = self.lines.get(account.key)
-        if line is None or line.account is not account:  # an account that is forgotten has nothing waiting
+        if line is None or line.account is not account:  # A pruned account has no waiting entries.
             line = self.lines[account.key] = account.lines[self] = FlowQueue(account)
             line.listing = (account.virtual_time, entry.number, line)
             heapq.heappush(self.heap, line.listing)
@@ -244,7 +265,7 @@ class PriorityLevel:
             line.inner._enqueue(entry, entry.inner)
 
     def reposition(self, line: FlowQueue) -> None:
-        """Its flow has had less than was thought."""
+        """Move a flow forward in the heap after its virtual time was reduced."""
         if line.listing is not None and line.account.virtual_time < line.listing[0]:
             line.listing = (line.account.virtual_time, line.listing[1], line)
             heapq.heappush(self.heap, line.listing)
@@ -253,7 +274,7 @@ class PriorityLevel:
                 heapq.heapify(self.heap)
 
     def head(self) -> LaneEntry | None:
-        """Who is next here."""
+        """Return the next entry of this level, if any."""
         front = self.front
         while front:
             if front[0].ready is not None:
@@ -283,7 +304,7 @@ class PriorityLevel:
         return None
 
     def count_before(self, entry: LaneEntry) -> int:
-        """How many of its own flow are to go before one that waits here."""
+        """Return how many attempts of the same flow precede the entry."""
         line = self.lines.get(entry.account.key)
         if line is not None and line.inner is not None and entry.inner is not None:
             line = line.inner.lines.get(entry.inner.key)
@@ -296,7 +317,7 @@ class PriorityLevel:
         return ahead
 
     def compact(self) -> None:
-        """Forget what was withdrawn."""
+        """Drop the withdrawn entries."""
         self.stale = 0
         self.front = deque(entry for entry in self.front if entry.ready is not None)
         for line in self.lines.values():
@@ -305,28 +326,28 @@ class PriorityLevel:
                 line.inner.compact()
 
     def close(self) -> None:
-        """Its lane is forgotten."""
-        self.head()  # finds that nothing waits, and takes its lines from their accounts
+        """Detach the level from the flow accounts when its lane is removed."""
+        self.head()  # On an empty level, this unlinks every flow from its account.
 
 
 class Lane:
-    """Attempts of one queue that ask for the same labels, and claim the same."""
+    """The attempts of one queue that have the same labels and the same claim."""
 
     __slots__ = ("ages", "count", "key", "levels", "mask", "older", "owed", "queue", "size", "tenant")
 
     def __init__(self, key: LaneKey, queue: ReadyQueue) -> None:
         self.key = key
-        self.queue = queue  # those with a size have one together: they share the nodes, and no slots
+        # Lanes with a size all share one queue, because they compete for nodes and not for slots.
+        self.queue = queue
         self.size, self.tenant, _ = key[3] or LaneClaim(None, "")
         self.levels: list[PriorityLevel | None] = [None] * PRIORITIES
-        self.mask = 0  # bit p: something of priority p waits
+        self.mask = 0  # Bit p is set while an attempt of priority p waits.
         self.count = 0
-        self.ages: deque[LaneEntry] = deque()  # in the order of `since`, as attempts become ready
-        self.older: list[tuple[float, int, LaneEntry]] = []  # heap of those that came later than their equals
-        self.owed: deque[LaneEntry] = deque()  # these go before all others; the first one still waits
+        self.ages: deque[LaneEntry] = deque()  # Sorted by `since`, the usual arrival order.
+        self.older: list[tuple[float, int, LaneEntry]] = []  # A heap of entries that arrived out of order.
+        self.owed: deque[LaneEntry] = deque()  # These go first. The head is never stale.
 
     def push(self, entry: LaneEntry) -> None:
-        """One more."""
         priority = entry.priority
         level = self.levels[priority]
         if level is None:
@@ -343,7 +364,7 @@ class Lane:
             heapq.heappush(self.older, (entry.since, entry.number, entry))
 
     def remove(self, entry: LaneEntry) -> None:
-        """It is taken, or withdrawn; whoever has it in a list finds out."""
+        """Mark an entry as dispatched or withdrawn. Lists drop it lazily."""
         entry.ready = None
         entry.account.waiting -= 1
         entry.account.ledger.waiting -= 1
@@ -365,7 +386,7 @@ class Lane:
             self.compact_ages()
 
     def compact(self, entry: LaneEntry) -> None:
-        """This one was withdrawn: when many were, forget them."""
+        """Count a withdrawn entry, and compact the lists when there are many."""
         level = self.levels[entry.priority]
         assert level is not None, "it was pushed"
         level.stale += 1
@@ -375,18 +396,18 @@ class Lane:
             self.compact_ages()
 
     def compact_ages(self) -> None:
-        """Forget who does not wait any more."""
+        """Drop the entries that no longer wait from `ages` and `older`."""
         self.ages = deque(entry for entry in self.ages if entry.ready is not None)
         self.older = [line for line in self.older if line[2].ready is not None]
         heapq.heapify(self.older)
 
     def head(self) -> LaneEntry | None:
-        """Who is next by priority and flow."""
+        """Return the next entry by priority and flow."""
         level = self.levels[self.mask.bit_length() - 1] if self.mask else None
         return level.head() if level is not None else None
 
     def oldest(self) -> LaneEntry | None:
-        """Who has waited longest."""
+        """Return the entry that has waited longest."""
         older = self.older
         while older and older[0][2].ready is None:
             heapq.heappop(older)
@@ -396,7 +417,7 @@ class Lane:
         return oldest
 
     def next(self, horizon: float, aging_every: int) -> LaneEntry | None:
-        """Who is next of all: it may be the turn of what waits since before `horizon`."""
+        """Return the next entry, allowing for owed writes and aging. Entries from before `horizon` count as aged."""
         if self.owed:
             return self.owed[0]
         if self.queue.since_aged + 1 >= aging_every:
@@ -409,7 +430,7 @@ class Lane:
         return level.head() if level is not None else None
 
     def rank(self, horizon: float, aging_every: int) -> Rank | None:
-        """How urgent the next one is; it only ever becomes less so, but by aging and by new attempts."""
+        """Return the rank of the next entry. Only aging and new attempts can make a lane more urgent."""
         entry = self.next(horizon, aging_every)
         if entry is None:
             return None

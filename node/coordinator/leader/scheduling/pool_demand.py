@@ -1,6 +1,7 @@
-"""All work, by what it needs of a node, beside what each node has: what `autoscale --pool` chooses kinds of node by.
+"""Groups all work by its node requirements, so that `autoscale --pool` can choose which kinds of node to run.
 
-Computed when it is asked for, in a time that grows with the lanes and with what runs, not with what waits.
+The summary is computed on request. Its cost grows with the number of lanes and running attempts, but not with the
+backlog.
 """
 
 from __future__ import annotations
@@ -31,37 +32,38 @@ if TYPE_CHECKING:
     from node.coordinator.leader.leader import Leader
 
 needs_max: Final = 1000
-"""In one answer: those with most attempts."""
+"""Maximum number of groups in one response. Those with the most attempts are included."""
 
 
 class WorkGroup(Struct, frozen=True, kw_only=True, array_like=True):
-    """Attempts that any node can take if it can take one of them."""
+    """A group of attempts that have the same requirements for a node."""
 
     queue: str
-    labels: dict[str, str]  # required, the region among them
-    size: ResourceSize | None  # of each; None: they take slots
-    is_steady: bool  # they stay off pre-emptible nodes
+    labels: dict[str, str]  # The required labels, including the region.
+    size: ResourceSize | None  # The resources of each attempt, or None if they use slots.
+    is_steady: bool  # Whether they must avoid preemptible nodes.
     needs_walls: bool
-    running: int  # on nodes that get tasks
-    waiting: int  # for a node; not for a quota, or in a paused queue
-    load: float  # without a size: runners that they would keep busy; with one: how many of `waiting` should run at once
+    running: int  # Counted only on nodes that accept tasks.
+    waiting: int  # Excludes attempts that wait for quota or in a paused queue.
+    # Without a size, the runners that the group would keep busy. With one, how many of `waiting` should run at once.
+    load: float
 
 
 class MemberCapacity(Struct, frozen=True, kw_only=True, array_like=True):
-    """What a member has, or had when it was last up."""
+    """A member's capacity, either now or when it was last up."""
 
     id: str
     labels: dict[str, str]
     queues: list[str] | None
     slots: int
     offer: ResourceSize | None
-    held: ResourceSize | None  # of its offer; None: nothing
-    has_walls: bool | None  # None: it has not told this leader
+    held: ResourceSize | None  # The reserved part of `offer`, if any.
+    has_walls: bool | None  # None if it has not reported to this leader.
     takes_tasks: bool
 
 
 class PoolDemand(Struct, frozen=True, array_like=True):
-    """`rooms` are in the order of joining, without members that have never reported."""
+    """All work groups, and the members' capacities in joining order. Members that have never reported are omitted."""
 
     needs: list[WorkGroup]
     capacities: list[MemberCapacity] = msgspec.field(name="rooms")
@@ -87,21 +89,22 @@ class _Sums:
     running: int = 0
     waiting: int = 0
     busy: float = 0.0
-    cost_s: float = 0.0  # of those that run, together
+    cost_s: float = 0.0  # The total for the running attempts.
 
 
 class PoolDemandTracker:
-    """Of one leader."""
+    """Computes the `PoolDemand` from the leader's scheduler."""
 
     def __init__(self, leader: Leader) -> None:
         self._leader = leader
         self._mixes: dict[str, Counter[_Requirements]] = {}
-        """What ran in the slots of each worker when something last did: short tasks are seldom met."""
+        """The last non-empty mix of tasks in each worker's slots. A snapshot rarely catches short tasks running."""
 
     def snapshot(self) -> PoolDemand:
-        """As it is at this moment."""
+        """Return the current demand and capacities."""
         scheduler = self._leader.scheduler
-        self._leader.dispatcher.on_preemptible_worker()  # also while no node is pre-emptible: one may be started for them
+        # Even if no node is preemptible yet, because one may be started.
+        self._leader.dispatcher.on_preemptible_worker()
         active_workers = [worker for worker in scheduler.workers.values() if worker.capacity]
         sums: defaultdict[_Requirements, _Sums] = defaultdict(_Sums)
         self._mixes = {worker.id: self._count_running(worker, sums) for worker in active_workers}
@@ -127,7 +130,10 @@ class PoolDemandTracker:
     def _count_running(
         self, worker: Worker, sums: defaultdict[_Requirements, _Sums]
     ) -> Counter[_Requirements]:
-        """Add what runs there, and divide its busy runners among those that take slots. The answer: these."""
+        """Add the worker's running attempts to `sums`, and return the mix of those that use slots.
+
+        The worker's busy runners are divided among that mix.
+        """
         mix: Counter[_Requirements] = Counter()
         for ready in worker.running.values():
             requirements = self._requirements_of(ready)

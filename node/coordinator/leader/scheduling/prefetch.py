@@ -1,14 +1,17 @@
-"""How many attempts a worker is given ahead of what it runs.
+"""Limits how many attempts are prefetched to a worker.
 
-A worker takes hundreds, since of I/O it can have as many under way; but what it has is ordered no more: it runs first
-come, first served, whatever its priority and flow. So the leader sends ahead only what keeps the worker busy. What a
-report tells of its run, taken from the time that it was away, is how long it waited at the worker. While that is short
-and the worker has all it may, the window grows; above `target_s` it shrinks to what would have waited so long. With
-long tasks that is one more than there are slots; with short ones it grows to what the worker takes, and with I/O too,
-however late its reports are: it never waits for a slot. The way to another region and back is no wait: what the slots
-run meanwhile is given besides.
+A worker accepts hundreds of attempts, because it can run that many I/O tasks at once. But it runs them in arrival
+order, regardless of priority and flow, so the leader sends only enough to keep it busy.
 
-Pure; one per worker, of one leader.
+An attempt's wait at the worker is the time from dispatch to report, minus its run time. The window grows while it is
+full and waits are short. If a wait exceeds `target_s`, the window shrinks to the size that would have met the target.
+For long tasks, that is the number of slots plus one. For short tasks, the window grows to the worker's capacity. It
+also does for I/O tasks, however late they report, because they never wait for a slot.
+
+The round trip to another region does not count as waiting. The tasks that the slots run in that time are added to the
+window.
+
+The leader has one window per worker, in memory only. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -17,14 +20,14 @@ from typing import Final
 
 START_PER_SLOT: Final = 8
 RUN_S_MIN: Final = 0.0003
-"""What the shortest task costs a runner, with the way to it."""
-_SHARE: Final = 0.1  # of a new run in the mean
+"""The time that the shortest task costs a runner, including its delivery."""
+_SHARE: Final = 0.1  # Weight of a new run in the moving average.
 IDLE_S: Final = 10.0
-"""After so long without work nothing is known of the tasks that come next."""
+"""The idle time after which the measurements are discarded, because the next tasks may be different."""
 
 
 class PrefetchWindow:
-    """The bound of one worker. Times are of one monotonic clock."""
+    """The adaptive prefetch limit of one worker. All times come from the same monotonic clock."""
 
     __slots__ = (
         "_cut_at",
@@ -43,20 +46,20 @@ class PrefetchWindow:
     def __init__(self, slots: int, target_s: float) -> None:
         self._slots = slots
         self._least = slots + 1.0
-        self._run_s = 0.0  # the mean; 0: none has ended
+        self._run_s = 0.0  # Mean run time, or 0 until an attempt has ended.
         self._start = max(float(slots * START_PER_SLOT), self._least)
         self._target_s = target_s
         self._cut_at = float("-inf")
-        self._slow_at = float("-inf")  # when something had waited too long last
+        self._slow_at = float("-inf")  # When an attempt last waited too long.
         self._ended_at = float("inf")
         self.size = self._start
         self.aim = 0.0
-        """What its slots run within `target_s`, with what runs; 0: not known."""
+        """The target size: the running tasks plus those that the slots run within `target_s`. It is 0 if unknown."""
         self.way_s = 0.0
-        """To its region and back, where that is not the leader's."""
+        """The round-trip time to the worker's region, or 0 in the leader's region."""
 
     def resize(self, slots: int) -> None:
-        """The worker has so many slots now."""
+        """Scale the window to the worker's new number of slots."""
         factor = slots / max(self._slots, 1)
         self.size *= factor
         self.aim *= factor
@@ -68,10 +71,10 @@ class PrefetchWindow:
     def on_attempt_ended(
         self, wait_s: float, ran_s: float, dispatched_at: float, in_flight: int, now: float
     ) -> None:
-        """An attempt has reported that waited so long at the worker, and ran so long; `under_way` counts it.
+        """Adjust the window for a reported attempt. `in_flight` includes that attempt.
 
-        The wait is measured where reports are taken, so it holds this node's own delays: what short tasks run in
-        `target_s` is never too much.
+        The wait is measured on the leader, so it includes this node's own delays. The window therefore has a lower
+        bound, based on how many tasks the slots run within `target_s`.
         """
         self._ended_at = now
         self._run_s += (ran_s - self._run_s) * (_SHARE if self._run_s else 1.0)
@@ -89,25 +92,29 @@ class PrefetchWindow:
             self.size = least
         if wait_s > self._target_s:
             self._slow_at = now
-            if dispatched_at > self._cut_at:  # what was handed out before the last cut says nothing new
+            if dispatched_at > self._cut_at:  # Attempts dispatched before the last cut reflect the old size.
                 self._cut_at = now
                 share = (self._target_s + way_s) / (wait_s + way_s)
                 fitting = min(self.size, float(in_flight)) * max(share, 0.25)
                 self.size = max(least, fitting)
         elif in_flight >= self.size - 1.0 and wait_s < self._target_s / 2 and dispatched_at > self._slow_at:
-            # This wait is that of a smaller window. Where tasks queue for the slots, it would lead past the aim.
+            # This wait was measured with a smaller window. If tasks queue for slots, growing would overshoot the
+            # target.
             is_queueing = now - self._slow_at < IDLE_S and run_s > RUN_S_MIN and self.size < 2 * aim
             self.size = max(self.size, min(self.size + 2.0, aim)) if is_queueing else self.size + 2.0
 
     def on_io_attempt_ended(self, dispatched_at: float, in_flight: int, now: float) -> None:
-        """An attempt has reported that awaited something, and so began at once: what it was away for longer than it ran
-        was the way there and back. On a busy machine that is long, and fewer attempts would not make it shorter."""
+        """Adjust the window for a reported I/O attempt, which started without waiting for a slot.
+
+        Any time beyond its run time was spent in transit. That can be long on a busy machine, but a smaller window
+        would not shorten it.
+        """
         self._ended_at = now
         if in_flight >= self.size - 1.0 and dispatched_at > self._slow_at:
             self.size += 2.0
 
     def reset_if_idle(self, now: float) -> None:
-        """Something is handed out to a worker that has nothing."""
+        """Reset the window after a long idle period. Called when a task is dispatched to a worker that has none."""
         if now - self._ended_at > IDLE_S:
             self.size = self._start
             self._run_s = self.aim = 0.0

@@ -1,8 +1,10 @@
-"""How much work each queue has for how many runners: what scaling goes by.
+"""Measures the load of each queue in runners, as the input for autoscaling.
 
-Workers tell with each heartbeat how many of their runners are busy; the scheduler counts what it hands out. From both
-follows what a task costs, and so how many more runners would have done the backlog within CLEAR_S. Volatile, and not
-missed for long: a new leader has the backlog and its age from the state, the rest within a second from the workers.
+Workers report their busy runners in each heartbeat, and the scheduler counts the tasks that it dispatches. Together
+these give the cost of a task, and so the number of extra runners that would clear the backlog within `BACKLOG_CLEAR_S`.
+
+Nothing here is replicated. A new leader gets the backlog and its age from the state, and the rest from the workers
+within a second.
 """
 
 from __future__ import annotations
@@ -21,31 +23,31 @@ from node.coordinator.operations import QueueDemand, QueueDemandInRegions
 from node.language.policies.resources import amounts_of
 
 SAMPLE_INTERVAL_S: Final = 1.0
-"""Between two counts of what was handed out."""
+"""The interval between samples of the dispatch counters."""
 RATE_WINDOW_S: Final = 10.0
-"""A rate is the mean of about so long."""
+"""The approximate period over which rates are averaged."""
 BACKLOG_CLEAR_S: Final = 10.0
-"""A backlog is worth as many runners as would have done it in this time: some seconds more than a worker needs to
-start."""
+"""The target time for clearing a backlog. It is a few seconds longer than a worker needs to start."""
 DEFAULT_QUEUE: Final = "default"
-"""The queue that exists whether or not anybody speaks of it."""
+"""The queue that is always reported, even if nothing uses it."""
 
 
 class DispatchRate:
-    """Of one queue. Right from the first look on: the time before counts nothing."""
+    """The moving average of a queue's dispatch rate. It ignores the time before it was created, so it needs
+    no warm-up.
+    """
 
     __slots__ = ("_mean", "_total", "_weight")
 
     def __init__(self, total: int) -> None:
         self._total = total
         self._mean = 0.0
-        self._weight = 0.0  # how much of the mean is of the time since the beginning
+        self._weight = 0.0  # The share of the average that real samples cover.
 
     def sample(self, total: int, span_s: float) -> None:
-        """`total` were handed out by now."""
-        count = (
-            total - self._total if total >= self._total else total
-        )  # fewer: the queue was forgotten, and came back
+        """Update the average. `total` is the number of tasks dispatched so far."""
+        # The total drops if the queue was removed and created again.
+        count = total - self._total if total >= self._total else total
         self._total = total
         share = 1.0 - math.exp(-span_s / RATE_WINDOW_S)
         self._mean += (count / span_s - self._mean) * share
@@ -53,12 +55,12 @@ class DispatchRate:
 
     @property
     def per_s(self) -> float:
-        """The mean."""
+        """The mean number of tasks per second."""
         return self._mean / self._weight if self._weight else 0.0
 
 
 class DemandTracker:
-    """Owner of the rates of one leader."""
+    """Tracks the leader's dispatch rates, and computes the demand of each queue."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
@@ -67,18 +69,20 @@ class DemandTracker:
         self._region_totals: Counter[str] = Counter()
         self._sampled_at: float | None = None
         self.is_known = True
-        """Have all workers told how busy they are? A new leader is asked again: who scales by half of the load ends
-        workers that are needed."""
+        """Whether all workers have reported their load.
+
+        Until then, clients of a new leader must retry. Scaling on part of the load would stop workers that are needed.
+        """
 
     def clear(self) -> None:
-        """This node leads no more."""
+        """Discard the rates when this node loses the leadership."""
         self._rates.clear()
         self._region_rates.clear()
         self._region_totals.clear()
         self._sampled_at = None
 
     def sample(self, now: float) -> None:
-        """Count what was handed out. Called often; `now` is monotonic."""
+        """Sample the dispatch counters if the interval has passed. `now` is monotonic time."""
         if self._sampled_at is None:
             self._rates = {
                 name: DispatchRate(total) for name, total in self._scheduler.dispatched_by_queue().items()
@@ -98,18 +102,21 @@ class DemandTracker:
             self._region_rates.setdefault(region, DispatchRate(0)).sample(self._region_totals[region], span_s)
 
     def count_by_region(self, batches: Iterable[tuple[Worker, Sized]]) -> None:
-        """These are handed out. Called only while a worker stands outside of the leader's region."""
+        """Count dispatched tasks by region. Called only while a worker is outside the leader's region."""
         for worker, batch in batches:
             self._region_totals[worker.region] += len(batch)
 
     def per_s_by_region(self, own: str) -> dict[str, float]:
-        """Tasks handed out; `own` is the leader's region."""
+        """Return the dispatch rate of each region. `own` is the leader's region."""
         if self._scheduler.multi_region is None:
             return {own: sum(rate.per_s for rate in self._rates.values())}
         return {region: rate.per_s for region, rate in self._region_rates.items()}
 
     def views(self, cluster_time: float, also: str | None = None) -> list[QueueDemand]:
-        """All queues together (name ""), then each that has work, had some lately, or is named; `also` too."""
+        """Return the total demand, under the name "", followed by the demand of each queue.
+
+        A queue is listed if it has or recently had work, if a worker names it, or if it is `also`.
+        """
         scheduler = self._scheduler
         backlog = scheduler.backlog()
         names = {DEFAULT_QUEUE, *backlog, *self._rates}
@@ -118,7 +125,7 @@ class DemandTracker:
         for worker in scheduler.workers.values():
             names.update(worker.queues or ())
         oldest = scheduler.oldest()
-        scalable_backlog = dict(backlog)  # what more of them would help
+        scalable_backlog = dict(backlog)  # The backlog that more nodes would reduce.
         lanes = scheduler.waiting_reasons()
         for lane in lanes:
             if lane.is_bounded or lane.queue in scheduler.paused_queues:
@@ -129,7 +136,7 @@ class DemandTracker:
         ]
 
     def done_per_s(self, workers: Sequence[Worker]) -> float:
-        """Tasks handed out of the queues that these take."""
+        """Return the total dispatch rate of the queues that these workers serve."""
         return sum(
             rate.per_s
             for queue, rate in self._rates.items()
@@ -172,10 +179,10 @@ class DemandTracker:
 
 
 def runners_for_backlog(waiting: int, *, busy: float, slots: int, done_per_s: float) -> float:
-    """How many more runners would have done what waits within CLEAR_S; never more than one for each task.
+    """Return how many extra runners would clear the backlog within `BACKLOG_CLEAR_S`, at most one per task.
 
-    What a task costs follows from how many runners are busy with how many tasks a second. Where none has ended yet,
-    or nobody works, nothing is known of it: then as many again as there are.
+    The cost of a task is the number of busy runners divided by the task rate. If either is zero, the cost is unknown,
+    and the result doubles the current slots.
     """
     if not done_per_s or not busy:
         return float(min(waiting, max(slots, 1)))
@@ -183,14 +190,14 @@ def runners_for_backlog(waiting: int, *, busy: float, slots: int, done_per_s: fl
 
 
 def slots_busy(worker: Worker) -> float:
-    """Of its runners; one that does not tell is busy with what it has."""
+    """Return the worker's busy slots. If it does not report them, estimate them from its dispatched attempts."""
     if worker.busy is not None:
         return worker.busy
     return float(min(len(worker.running) - len(worker.holding), worker.slots))
 
 
 def _busy(worker: Worker) -> float:
-    """The same; but a node of whose processors, memory or things a part is reserved is at least by that part busy."""
+    """Return the worker's busy slots, raised to match the largest reserved share of any of its resources."""
     if not worker.holding or worker.offer is None:
         return slots_busy(worker)
     capacity = amounts_of(worker.offer.size)

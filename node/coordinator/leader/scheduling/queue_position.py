@@ -1,4 +1,4 @@
-"""What the scheduler tells of those that wait: how many, behind whom, and who could take them. It changes nothing."""
+"""Read-only views of the ready queues: their backlog, an attempt's position, and the workers that could run it."""
 
 from __future__ import annotations
 
@@ -31,55 +31,54 @@ from node.language.policies.resources import size_text
 
 
 class WaitingReason(Struct, frozen=True, kw_only=True):
-    """A lane with work in it: how much waits, and who could take it."""
+    """The backlog of one lane, and the workers that could run it."""
 
     queue: str
-    labels: dict[str, str]  # required
+    labels: dict[str, str]  # The required labels.
     waiting: int
-    workers_fitting: int  # that take this queue and have the labels, with room or without
-    slots_free: int  # of these
+    workers_fitting: int  # Workers with this queue and these labels, busy or not.
+    slots_free: int  # On those workers.
     by_priority: dict[str, int] = {}
-    waiting_since: float = 0.0  # cluster time since which the one that has waited longest has waited
+    waiting_since: float = 0.0  # Cluster time since which the oldest attempt has waited.
     needs_walls: bool = False
-    package: str = ""  # that they need
-    size: ResourceSize | None = None  # of each
-    is_steady: bool = False  # they stay off pre-emptible nodes
-    is_bounded: bool = False  # they wait for their tenant's quota
+    package: str = ""  # The required package.
+    size: ResourceSize | None = None  # The resources of each attempt.
+    is_steady: bool = False  # Whether the attempts must avoid preemptible nodes.
+    is_bounded: bool = False  # Whether they wait for their tenant's quota.
 
     def to_stats(self) -> dict[str, object]:
-        """For /v1/stats."""
+        """Return the lane's entry in /v1/stats."""
         size = None if self.size is None else size_text(self.size)
         return asdict(self) | {"size": size} | to_policy_fields(self.labels)
 
 
 class AttemptQueuePosition(Struct, frozen=True, kw_only=True):
-    """Where one attempt stands among what waits in its queue."""
+    """The position of one waiting attempt in its queue."""
 
     queue: str
     labels: dict[str, str]
     priority: int
     flow: str
-    is_owed: bool  # a write that had its turn: its priority counts no more
-    ahead_granted: int  # writes that had their turn, of whatever priority
-    ahead_priority: int  # other attempts of a higher priority in the queue
-    ahead_flow: int  # of its own flow and priority that came before it
-    waiting_priority: int  # of its priority, all flows, itself included
+    is_owed: bool  # A write that has had its turn, so its priority no longer matters.
+    ahead_granted: int  # Writes of any priority that have had their turn.
+    ahead_priority: int  # Other attempts in the queue with a higher priority.
+    ahead_flow: int  # Earlier attempts of the same flow and priority.
+    waiting_priority: int  # All attempts of its priority, including itself.
     since: float  # cluster time
-    ages_at: float | None  # cluster time from which it competes as the highest; None: it never does
+    ages_at: float | None  # Cluster time from which aging gives it top priority, if ever.
     workers_fitting: int
     slots_fitting: int
     workers_live: int
     needs_sandbox: bool = msgspec.field(default=False, name="needs_walls")
-    without_sandbox: dict[str, str] = msgspec.field(
-        default={}, name="without_walls"
-    )  # workers that would take it otherwise, and what each one lacks
-    package: str = ""  # that it needs
-    without_package: dict[str, str] = {}  # as `without_walls`
-    lack: UnschedulableReason | None = None  # what keeps it waiting beside those that are ahead
+    # Otherwise suitable workers, and why each has no sandbox.
+    without_sandbox: dict[str, str] = msgspec.field(default={}, name="without_walls")
+    package: str = ""  # The required package.
+    without_package: dict[str, str] = {}  # Otherwise suitable workers, and why each lacks the package.
+    lack: UnschedulableReason | None = None  # Any obstacle other than the attempts before it.
 
 
 def backlog_by_region(lanes: Iterable[WaitingReason], queue: str = "") -> dict[str, int]:
-    """How many wait that require a region: of one queue, or of all."""
+    """Count the waiting attempts that require each region, in one queue or in all."""
     counts: Counter[str] = Counter()
     for lane in lanes:
         if REGION in lane.labels and queue in ("", lane.queue):
@@ -88,7 +87,7 @@ def backlog_by_region(lanes: Iterable[WaitingReason], queue: str = "") -> dict[s
 
 
 def _node_labels(required: Labels) -> dict[str, str]:
-    """Those that a node is started with."""
+    """Return the real node labels, without the scheduler's pseudo-labels."""
     return dict(
         each
         for each in required
@@ -97,7 +96,7 @@ def _node_labels(required: Labels) -> dict[str, str]:
 
 
 class QueueInspector:
-    """Of one scheduler, whose lanes with work and whose workers it sees as they change."""
+    """Describes a scheduler's queues, using live references to its busy lanes and its workers."""
 
     def __init__(
         self,
@@ -114,7 +113,7 @@ class QueueInspector:
         self._aging_s = aging_s
 
     def waiting_reasons(self) -> list[WaitingReason]:
-        """Who could take what waits, lane by lane."""
+        """Return each lane's backlog and the workers that could run it."""
         found = []
         kinds: dict[tuple[str, Labels], dict[ResourceSize | None, tuple[int, int]]] = {}
         for (name, required, *_), lane in self._busy.items():
@@ -148,7 +147,7 @@ class QueueInspector:
         return found
 
     def _by_offer(self, queue: str, required: Labels) -> dict[ResourceSize | None, tuple[int, int]]:
-        """(how many, their free slots) of the workers that take these."""
+        """Return (count, free slots) of the matching workers, grouped by their resource offer."""
         found: dict[ResourceSize | None, tuple[int, int]] = {}
         for worker in self._workers.values():
             if worker.accepts(queue, required):
@@ -158,13 +157,13 @@ class QueueInspector:
         return found
 
     def _fitting(self, lane: Lane) -> list[Worker]:
-        """Who takes attempts of this lane, with room or without."""
+        """Return the workers that could run the lane's attempts if they were idle."""
         if lane.size is not None:
             return [worker for worker in self._workers.values() if could_take(worker, lane)]
         return [worker for worker in self._workers.values() if worker.accepts(*lane.key[:2])]
 
     def queue_position(self, entry: LaneEntry) -> AttemptQueuePosition:
-        """Where it stands."""
+        """Return the entry's position in its queue."""
         name, required = entry.lane.key[:2]
         lanes = [lane for lane in self._busy.values() if lane.queue is entry.lane.queue]
         levels = [
@@ -204,7 +203,7 @@ class QueueInspector:
         return why_unschedulable(entry, self._workers.values(), self._allocator, self._quotas)
 
     def _without_package(self, queue: str, required: Labels) -> dict[str, str]:
-        """Who has the queue and the labels of this lane and lacks its package, and why."""
+        """Return the workers that match the queue and labels but lack the package, each with the reason."""
         pin, labels = dict(required).get(PACKAGE_LABEL, ""), tuple(_node_labels(required).items())
         return {
             worker.id: worker.why_lacks_package(pin)
@@ -213,7 +212,7 @@ class QueueInspector:
         }
 
     def _without_sandbox(self, queue: str, required: Labels) -> dict[str, str]:
-        """Who would take attempts of this lane if it had walls, and what it lacks."""
+        """Return the workers that would match if they had a sandbox, each with the reason why it has none."""
         labels = with_sandbox_label(required, False)
         return {
             worker.id: worker.why_no_sandbox
@@ -222,7 +221,7 @@ class QueueInspector:
         }
 
     def why_not_taken(self, entry: LaneEntry) -> str:
-        """For people."""
+        """Return a message that explains why the entry has not been dispatched."""
         if (lack := self._why_unschedulable(entry)) is not None:
             return lack.text
         queue, required = entry.lane.key[:2]

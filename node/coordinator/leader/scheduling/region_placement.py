@@ -1,6 +1,6 @@
-"""Regions as the leader hands out tasks: how far each worker is, and what a drain and a drill hold back.
+"""Applies regions to dispatch: each worker's latency, and the restrictions of region drains and drills.
 
-Part of the leader, in a file of its own. While there is one region and nothing is decided of it, nothing here runs.
+This code is idle in a cluster with a single region and no region settings.
 """
 
 from __future__ import annotations
@@ -23,33 +23,33 @@ if TYPE_CHECKING:
     from node.coordinator.leader.leader import Leader
 
 UNMEASURED_S: Final = 0.1
-"""How far a region is taken to be, for the choice of a worker, until a round trip is known."""
+"""The round-trip time that worker selection assumes for a region until it is measured."""
 _NEAREST_S: Final = 0.0001
-"""No other region is as near as the leader's own."""
+"""The smallest latency of another region, so that the leader's own region is always the nearest."""
 _REFRESH_S: Final = 1.0
 _HOLD_RECHECK_S: Final = 0.02
-"""Between two looks at what is held back for a near worker, unless that reports."""
+"""The interval for retrying attempts that are held back for a nearby worker, unless it reports sooner."""
 _PENDING_WAITS_MAX: Final = 100_000
-"""Attempts of which a wait is noted until they report; above it the oldest is told without."""
+"""Maximum number of waits that are stored until their attempts report. Above it, the oldest is dropped."""
 
 
 class RegionLatencies(Protocol):
-    """`node.cluster.distances.Distances`: round trips from this node, in seconds."""
+    """Round-trip times from this node, in seconds. Implemented by `node.cluster.regions.latency.LatencyTracker`."""
 
     region: str
     is_spread: bool
 
     def to_region(self, region: str) -> float | None:
-        """None: not measured."""
+        """Return the round-trip time to the region, or None if it has not been measured."""
         ...
 
     def way_s(self) -> float:
-        """Of a commit."""
+        """Return the cross-region round-trip time that a commit needs."""
         ...
 
 
 class _SingleRegion:
-    """Of a coordinator without a cluster."""
+    """The latencies of a coordinator without a cluster."""
 
     region = ""
     is_spread = False
@@ -62,7 +62,7 @@ class _SingleRegion:
 
 
 class RegionPlacement:
-    """Of one leader."""
+    """Keeps the scheduler's workers up to date with region latencies, drains and drills."""
 
     def __init__(self, leader: Leader, prefetch_s: float) -> None:
         self._leader = leader
@@ -71,18 +71,18 @@ class RegionPlacement:
         self.latencies: RegionLatencies = _SingleRegion()
         self.regions = RegionTables()
         self.revision = 0
-        """Of `followed`, when the workers were last told."""
+        """The revision of `regions` that was last applied to the workers."""
         self.has_drill = False
-        """Writes ask for a node that it does not keep from them."""
+        """Whether a drill is running. Writes then require a node that the drill does not block."""
         self._refreshed_at = float("-inf")
         self._is_recheck_scheduled = False
         self._waited_s: dict[tuple[str, int, tuple[int, ...]], float] = {}
-        """By step: what its next report is to tell beside its own way."""
+        """The extra cross-region wait to add to each step's next report."""
 
-    # ---- drains and drills ------------------------------------------------------------------------------------
+    # ---- Drains and drills ---------------------------------------------------------------------------------
 
     def sync_with_state(self) -> None:
-        """Nothing is handed out against the state's rows of regions from here on."""
+        """Apply the state's region drains and drill to all further dispatches."""
         regions = self.regions = self._leader.state.regions
         self.revision = regions.revision
         for worker in self._scheduler.workers.values():
@@ -99,7 +99,10 @@ class RegionPlacement:
         worker.capacity = 0 if worker.is_drained else worker.credits
 
     def members_without_writes(self) -> list[str]:
-        """Members that certainly have none: their region fell silent for a drill once all its ends were committed."""
+        """Return the members of a region that is silent for a drill.
+
+        They certainly run no writes, because the region went silent only after all of its results were committed.
+        """
         state = self._leader.state
         drill = state.regions.drill
         if drill is None or drill.silent_at is None:
@@ -107,20 +110,20 @@ class RegionPlacement:
         return [member.id for member in members_in(state.membership.members.values(), drill.region)]
 
     def waiting_for(self, region: str) -> int:
-        """Attempts that wait for a worker and may run nowhere else."""
+        """Return the number of waiting attempts that can run only in this region."""
         lanes = self._scheduler.waiting_reasons()
         return sum(lane.waiting for lane in lanes if lane.labels.get(REGION) == region)
 
-    # ---- distances --------------------------------------------------------------------------------------------
+    # ---- Latencies -----------------------------------------------------------------------------------------
 
     def on_worker_attached(self, worker: Worker) -> None:
-        """Before it is given anything."""
+        """Set a new worker's restrictions and latency, before it gets any task."""
         self._apply_restrictions(worker)
         if worker.region != self.latencies.region:
             self._measure()
 
     def refresh(self, at: float) -> None:
-        """Before tasks are handed out, while there are several regions."""
+        """Update the workers' latencies if they are stale. Called before each dispatch in a multi-region cluster."""
         if at - self._refreshed_at >= _REFRESH_S:
             self._refreshed_at = at
             self._measure()
@@ -139,7 +142,7 @@ class RegionPlacement:
             scheduler.multi_region = MultiRegionContext(scheduler.workers, scheduler, self._prefetch_s)
 
     def after_dispatch(self, spread: MultiRegionContext) -> None:
-        """After a look at what waits."""
+        """Schedule another dispatch pass if this one held attempts back."""
         if spread.has_held_back and not self._is_recheck_scheduled:
             self._is_recheck_scheduled = True
             self._leader.later(_HOLD_RECHECK_S, self._recheck)
@@ -150,19 +153,19 @@ class RegionPlacement:
         self._leader.dispatcher.schedule()
 
     def clear(self) -> None:
-        """Another leader, another picture."""
+        """Reset the pending waits after a leadership change."""
         self._is_recheck_scheduled = False
         self._waited_s.clear()
 
-    # ---- what distance has cost (state/waited.py) -------------------------------------------------------------
+    # ---- Time lost between regions -------------------------------------------------------------------------
 
     def record_grant_wait(self, keys: list[AttemptKey]) -> None:
-        """These writes wait for one commit more."""
+        """Record that these writes wait for one extra commit."""
         for key in keys:
             self._add_wait(key[:3], self.latencies.way_s())
 
     def record_child_waits(self, executions: list[FinishedExecution]) -> None:
-        """What a child has waited, the step that waits for it has too."""
+        """Add each ended child's cross-region wait to the step that waits for it."""
         for each in executions:
             parent = each.execution.parent
             if parent is not None and parent.id in self._leader.state.executions:
@@ -178,8 +181,12 @@ class RegionPlacement:
     def with_region_latency(
         self, result: SegmentResult, ready: ReadyAttempt, worker: Worker, idle_s: float
     ) -> SegmentResult:
-        """The result, which tells what its attempt has waited for other regions: the commit that made it ready, and
-        the way to its worker and back; together no more than `idle_s`, for which it was ready and did not run."""
+        """Return the result with the attempt's cross-region wait added (see
+        node/coordinator/state/executions/region_latency.py).
+
+        The wait consists of the commit that made the attempt ready and the round trip to its worker. Their sum is
+        capped at `idle_s`, the time for which the attempt was ready but not running.
+        """
         noted_s = self._waited_s.pop((ready.execution.id, ready.attempt.segment, ready.scope.path), 0.0)
         if result.usage is None or self._leader.cluster_level < REGIONS_LEVEL:
             return result

@@ -1,12 +1,13 @@
-"""Which worker gets an attempt when they stand in several regions. Pure; of one leader.
+"""Chooses the worker for an attempt in a multi-region cluster. This module does no I/O.
 
-Wishes come first, as in one region. Of the workers that are liked best, those of the leader's region get it, unless it
-would begin sooner in the next region, the way there and back included; and so on outwards. Whether a slot is free in
-time follows from what the worker was given, each task counted up to that time: one long task keeps one slot, however
-long it is. When every slot everywhere is taken, windows fill alike.
+Preferred labels come first, as in a single region. Among the best matches, the leader's region wins, unless the attempt
+would start sooner in the next region, round trip included, and so on outwards.
 
-A near worker whose window is full of short tasks takes more in a moment. So an attempt is held back for it while all
-that waits would be done there before it could be back from afar, and for no longer than HOLD_S_MAX.
+A worker's assigned tasks determine whether it has a free slot in time. Each task counts only up to that time, because
+even a very long task occupies just one slot. When all slots are taken, the prefetch windows fill evenly.
+
+A nearby worker whose window is full of short tasks will soon accept more. An attempt is held back for it as long as it
+could finish the whole backlog before a remote result would arrive, but for at most `HOLD_S_MAX`.
 """
 
 from __future__ import annotations
@@ -20,17 +21,17 @@ from node.coordinator.leader.scheduling.worker_selection import LOCAL_WORK_S, Wo
 from node.coordinator.state.effects import ReadyAttempt
 
 HOLD_S_MAX: Final = 0.5
-"""Since an attempt became ready: others may go on passing it."""
+"""How long an attempt may be held back, counted from when it became ready, since others may keep overtaking it."""
 
 
 def spare_s(worker: Worker, within_s: float, at: float) -> float:
-    """Time of its slots that is not spoken for within so long. A task that is overdue may take any time."""
+    """Return the worker's free slot time within the next `within_s`. An overdue task counts for the whole period."""
     spare = worker.slots * within_s
     overdue_at = at - within_s - worker.way_s
     for key, reservation in worker.reserved.items():
         if key not in worker.holding and not reservation.ready.program.awaits[key[1]]:
             spare -= min(reservation.ready.program.costs_s[key[1]], within_s)
-    if len(worker.dispatched) < len(worker.running):  # of another leader, or hedged
+    if len(worker.dispatched) < len(worker.running):  # Adopted from a previous leader, or hedged.
         for key, ready in worker.running.items():
             if (
                 key not in worker.dispatched
@@ -49,7 +50,7 @@ def spare_s(worker: Worker, within_s: float, at: float) -> float:
 
 
 def _reports_soon(worker: Worker, within_s: float, at: float) -> bool:
-    """Is a place in its window about to be free?"""
+    """Return whether a task is about to end and free a place in the worker's prefetch window."""
     handed = reversed(worker.dispatched.values())
     return any(0 < work_s < within_s and at - since <= within_s for since, work_s in handed)
 
@@ -60,19 +61,24 @@ def _load(worker: Worker) -> tuple[float, float]:
 
 
 class MultiRegionContext:
-    """Of a scheduler whose workers are not all in the leader's region."""
+    """The scheduler's extra state while some workers are outside the leader's region."""
 
     def __init__(self, workers: Mapping[str, Worker], waiting: Sized, prefetch_s: float) -> None:
-        """Both are seen as they change. `ahead_s`: what a task may wait at a worker."""
+        """Store live views of the workers and the backlog. `prefetch_s` is how long a task may wait at a worker."""
         self.workers = workers
         self.waiting = waiting
         self.prefetch_s = prefetch_s
         self.has_held_back = False
-        """Whoever hands out has to look again soon: the report that is waited for may not come."""
+        """Whether an attempt was held back. The dispatcher must then retry soon, as the expected report may
+        not come.
+        """
 
 
 class RegionalCandidates:
-    """As `Candidates`, for one lane and one look. `now` is cluster time, `at` that of `Worker.handed`."""
+    """The multi-region counterpart of `WorkerCandidates`, for one lane in one scheduling pass.
+
+    `now` is cluster time, and `at` is event loop time, as in `Worker.dispatched`.
+    """
 
     __slots__ = ("_at", "_by_preference", "_now", "_spread")
 
@@ -91,10 +97,10 @@ class RegionalCandidates:
             ]
             for _, alike in groupby(ranked, lambda each: each[0])
         ]
-        """Those that are liked alike, by region, the nearest first."""
+        """The workers, grouped by how well they match the preferred labels, and then by region, nearest first."""
 
     def best(self, ready: ReadyAttempt, cost_s: float) -> Worker | None:
-        """Who gets this one, which is likely to take so long; None when nobody has room, or it is held back."""
+        """Return the worker for an attempt with this estimated cost, or None if all are full or it is held back."""
         for regions in self._by_preference:
             offers = [(region, region.candidates.best(ready, cost_s)) for region in regions]
             if any(worker is not None for _, worker in offers):
@@ -104,10 +110,10 @@ class RegionalCandidates:
     def _choose(
         self, offers: list[tuple[_Region, Worker | None]], ready: ReadyAttempt, cost_s: float
     ) -> Worker | None:
-        """Each region with its worker that has most room, if any has some."""
+        """Choose a worker. `offers` pairs each region with its worker that has the most free capacity, if any."""
         at, awaits = self._at, ready.program.awaits[ready.attempt.segment]
         for index, (region, first) in enumerate(offers):
-            if first is not None and awaits:  # it waits for no slot
+            if first is not None and awaits:  # An asynchronous task needs no slot.
                 return first
             beyond = next((each.way_s for each, worker in offers[index + 1 :] if worker is not None), None)
             within_s = region.way_s + self._spread.prefetch_s if beyond is None else beyond + LOCAL_WORK_S

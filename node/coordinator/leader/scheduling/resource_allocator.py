@@ -1,11 +1,14 @@
-"""Which worker gets an attempt with `resources`, and which is kept for one that has waited long. Pure; of one leader.
+"""Assigns attempts that declare `resources` to workers that have enough free capacity.
 
-Such an attempt goes only where all of its size is free: of the workers that are liked best, and of these in the nearest
-region, to the one that it fills best, so that others stay empty for what is big, or can go. Small ones would take every
-gap before it is wide enough for a big one. So a worker is *kept* for an attempt whose turn has come by its age, and one
-more for each `aging_s` in which none has had room. A kept worker takes others only if they are known to end before the
-room is there, or leave it. Keeping one takes the turn of what has aged, as a hand-out does. Nothing that runs is
-stopped.
+Workers are chosen by preferred labels, then by the nearest region, and then by best fit. Best fit leaves other workers
+empty, for large attempts or for scaling in.
+
+Small attempts would fill every gap before it is wide enough for a large one. A worker is therefore *reserved* for an
+attempt that gets its turn by aging, plus another worker for each `aging_s` that it still waits. A reserved worker
+accepts other attempts only if they are known to end before the capacity is free, or if they leave enough of it. A
+reservation uses the aging turn, as a dispatch does. Running attempts are never preempted.
+
+Reservations exist only in the leader's memory. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -22,13 +25,18 @@ from node.language.messages import ResourceSize
 from node.language.policies.resources import CPU, MEMORY, amounts_of, fits
 
 _LANES_PER_DISPATCH: Final = 32
-"""So many are ranked anew for each hand-out of a look: with more lanes the order of flows lags by a few hand-outs,
-which their accounts make up for."""
+"""The number of lanes that are re-ranked per dispatch, on average.
+
+With more lanes, the order of flows lags by a few dispatches, which their accounts later make up for.
+"""
 
 
 class WorkerReservation(NamedTuple):
-    """`since` is cluster time; `room_at`, by the clock of hand-outs, is when the room is likely to be there at the
-    earliest. It is not put off when others pass: so they cannot go on passing."""
+    """The reservation of a worker for a large attempt.
+
+    `since` is cluster time. `free_at` is the earliest event loop time at which the capacity is likely to be free. It is
+    never postponed, so other attempts cannot keep overtaking.
+    """
 
     entry: LaneEntry
     since: float
@@ -36,7 +44,7 @@ class WorkerReservation(NamedTuple):
 
 
 def could_take(worker: Worker, lane: Lane) -> bool:
-    """If it had nothing else."""
+    """Return whether the worker could run the lane's attempts if it were idle."""
     size, offer = lane.size, worker.offer
     return (
         size is not None
@@ -47,7 +55,7 @@ def could_take(worker: Worker, lane: Lane) -> bool:
 
 
 def can_contain(available: ResourceSize, size: ResourceSize) -> bool:
-    """As `fits`, and faster where nothing is counted."""
+    """Return whether `size` fits in `available`. This is faster than `fits` if there are no counted resources."""
     return (
         size.millicpu <= available.millicpu
         and size.memory <= available.memory
@@ -67,7 +75,7 @@ def _subtract(left: dict[str, int], size: ResourceSize, times: int = 1) -> dict[
 
 
 class _FreeCapacity:
-    """The room that workers have left, during one look."""
+    """The free capacity of the workers during one scheduling pass."""
 
     def __init__(self, workers: Collection[Worker], lanes: Collection[Lane]) -> None:
         self.open = [worker for worker in workers if worker.capacity > 0 and worker.offer is not None]
@@ -80,7 +88,7 @@ class _FreeCapacity:
         self._accepting: dict[tuple[str, Labels], list[Worker]] = {}
 
     def workers_with_capacity(self, lane: Lane, size: ResourceSize) -> list[Worker]:
-        """Of those that take its queue and have its labels."""
+        """Return the workers that match the lane's queue and labels, and have enough free capacity."""
         requirements = lane.key[:2]
         if requirements not in self._accepting:
             self._accepting[requirements] = [
@@ -89,12 +97,12 @@ class _FreeCapacity:
         return [worker for worker in self._accepting[requirements] if _is_within(size, self.left[worker])]
 
     def has_capable_worker(self, lane: Lane) -> bool:
-        """With room or without."""
+        """Return whether any worker could run the lane's attempts if it were idle."""
         return any(could_take(worker, lane) for worker in self.open)
 
 
 class ResourceAllocator:
-    """Owner of what is kept."""
+    """Places attempts with `resources`, and tracks the workers that are reserved for them."""
 
     def __init__(self, quotas: ResourceQuotas, *, aging_s: float, aging_every: int) -> None:
         self._quotas = quotas
@@ -102,9 +110,9 @@ class ResourceAllocator:
         self._aging_every = aging_every
         self.reservations: dict[Worker, WorkerReservation] = {}
         self.has_yielded = False
-        """In the last look one has left its tenant's quota to a step without a size."""
+        """Whether the last pass left a tenant's quota to a step without `resources`."""
         self.has_released = False
-        """In the last look something was kept no longer that others may have been refused for."""
+        """Whether the last pass released a reservation that may have blocked other attempts."""
 
     def placements(
         self,
@@ -115,9 +123,11 @@ class ResourceAllocator:
         at: float,
         is_wanted: Callable[[LaneEntry], bool],
     ) -> Iterator[tuple[LaneEntry, Worker, bool]]:
-        """One look: who goes where, in order, and whether it is the turn of its flow; the caller hands each one out
-        before it asks for the next. `rivals`: by tenant, see `Bounds.yields`. `is_wanted` takes an attempt out of its
-        lane when it says no."""
+        """Run one pass, and yield (entry, worker, whether it is its flow's turn) in dispatch order.
+
+        The caller must dispatch each entry before it takes the next. `rivals` is keyed by tenant (see
+        `ResourceQuotas.should_yield`). If `is_wanted` returns False, it must remove the entry from its lane.
+        """
         capacity, horizon = _FreeCapacity(workers, lanes), now - self._aging_s
         self.has_yielded = self.has_released = False
         self._quotas.blocked_tenants.clear()
@@ -127,7 +137,7 @@ class ResourceAllocator:
             rank, _, lane = heapq.heappop(order)
             if (found := self._next(lane, favoured, horizon)) is None:
                 continue
-            if found[0][0] <= rank[0]:  # else the turn of what has aged is over
+            if found[0][0] <= rank[0]:  # Otherwise the aging turn has passed.
                 entry = found[1]
                 if is_wanted(entry):
                     worker = self._worker_for(entry, capacity, rivals, found[0][0] <= AGED_RANK, now, at)
@@ -144,7 +154,7 @@ class ResourceAllocator:
                 order, dispatched = self._in_order([each for _, _, each in order], favoured, horizon), 0
 
     def _prune_reservations(self, lanes: set[Lane], capacity: _FreeCapacity) -> dict[Lane, LaneEntry]:
-        """What was kept for an attempt that has gone, or cannot go there any more. The answer: the others."""
+        """Drop the reservations that can no longer be used, and return the entries of the others by lane."""
         for entry in self._quotas.reserved_entries():
             if entry.lane not in lanes or not capacity.has_capable_worker(entry.lane):
                 self._quotas.cancel_reservation(entry)
@@ -163,7 +173,7 @@ class ResourceAllocator:
 
     @property
     def has_stale_reservation(self) -> bool:
-        """For one that cannot go."""
+        """Whether a worker is reserved for an attempt that cannot be dispatched."""
         return not all(self._is_dispatchable(reservation.entry) for reservation in self.reservations.values())
 
     def _is_dispatchable(self, entry: LaneEntry) -> bool:
@@ -181,7 +191,9 @@ class ResourceAllocator:
     def _next(
         self, lane: Lane, favoured: Mapping[Lane, LaneEntry], horizon: float
     ) -> tuple[Rank, LaneEntry] | None:
-        """With its rank, in which the turn of the queue says nothing: all have the same."""
+        """Return the lane's next entry with its rank. The queue's turn is ignored, since these lanes share
+        one queue.
+        """
         entry = favoured.get(lane)
         if entry is not None and entry.ready is not None and not lane.owed:
             return (AGED_RANK, -1, 0, entry.since, 0.0, entry.number), entry
@@ -191,7 +203,7 @@ class ResourceAllocator:
     def _in_order(
         self, lanes: Collection[Lane], favoured: Mapping[Lane, LaneEntry], horizon: float
     ) -> list[tuple[Rank, int, Lane]]:
-        """A heap of lanes by the rank of their next attempt."""
+        """Return a heap of the lanes, ordered by the rank of their next attempt."""
         order = [
             (found[0], id(lane), lane) for lane in lanes if (found := self._next(lane, favoured, horizon))
         ]
@@ -207,7 +219,7 @@ class ResourceAllocator:
         now: float,
         at: float,
     ) -> Worker | None:
-        """None: it waits, and something may have been kept for it."""
+        """Return the best worker, or None if the entry must wait. It may then get a reservation."""
         lane, is_old = entry.lane, now - entry.since >= self._aging_s
         if lane.tenant and not self._quotas.admits(entry):
             self._quotas.blocked_tenants.add(lane.tenant)
@@ -235,7 +247,8 @@ class ResourceAllocator:
                 worker.id != entry.granted_for,
                 -worker.preference_score(preferred) if preferred else 0,
                 worker.way_s,
-                len(capacity.left[worker]),  # what has a gpu is left to those who need one
+                # Save workers with extras, such as a GPU, for steps that need them.
+                len(capacity.left[worker]),
                 capacity.left[worker][MEMORY],
                 capacity.left[worker][CPU],
             ),
@@ -281,8 +294,11 @@ class ResourceAllocator:
 
 
 def _estimate_free_at(worker: Worker, size: ResourceSize, at: float, *, is_optimistic: bool) -> float:
-    """When enough of what it has will have ended. What is unknown or overdue ends at once for the hopeful; for others
-    it takes as long again as it has taken."""
+    """Estimate when enough of the worker's attempts will have ended for `size` to fit.
+
+    An attempt that is overdue or has no known duration ends at once in the optimistic estimate. Otherwise it is
+    expected to run as long again as it has so far.
+    """
     ends = []
     for key, (held, since) in worker.holding.items():
         ready = worker.running.get(key)

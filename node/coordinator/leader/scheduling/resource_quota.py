@@ -1,11 +1,13 @@
-"""What the attempts of a tenant have at once, against its quota of processors and memory. Pure; of one leader.
+"""Enforces each tenant's quota of concurrently used CPU and memory.
 
-A step with `resources` counts with these. One without counts as one processor, unless it is known to await. So that a
-tenant's small steps do not keep its big one out for ever, room in the quota is kept for what has waited long; once in
-`aging_s`, or the small ones would be kept out instead.
+A step that declares `resources` is charged that amount. Any other step is charged one CPU, unless it is known to be
+asynchronous. To keep small steps from starving a large one, quota is reserved for an attempt that has waited long. This
+happens at most once per `aging_s`, or the small steps would starve instead.
 
-Steps with a size and steps without wait apart, for the same quota. It goes to the higher priority, then to the older;
-but to one that has waited long when the other sort has had it `aging_every` - 1 times in a row.
+Steps with and without `resources` queue separately for the same quota. The higher priority wins, then the older
+attempt. An attempt that has waited long goes first once the other kind has won `aging_every` - 1 times in a row.
+
+The accounting exists only in the leader's memory. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -22,17 +24,17 @@ SLOT_MILLICPU: Final = 1000
 
 
 class QuotaUsage(NamedTuple):
-    """Thousandths of processors, and bytes."""
+    """An amount of CPU in millicores, and of memory in bytes."""
 
     millicpu: float = 0
     memory: float = 0
 
     def plus(self, other: QuotaUsage, times: int = 1) -> QuotaUsage:
-        """Both together."""
+        """Return this usage plus `times` times the other."""
         return QuotaUsage(self.millicpu + times * other.millicpu, self.memory + times * other.memory)
 
     def is_within(self, limit: QuotaUsage) -> bool:
-        """In both."""
+        """Return whether both CPU and memory are within the limit."""
         return self.millicpu <= limit.millicpu and self.memory <= limit.memory
 
 
@@ -40,7 +42,7 @@ NO_QUOTA_USAGE: Final = QuotaUsage()
 
 
 class ResourceQuotas:
-    """Of the tenants that have one."""
+    """Tracks the CPU and memory in use by each tenant that has a quota."""
 
     def __init__(self, *, aging_s: float, aging_every: int) -> None:
         self._aging_s = aging_s
@@ -50,18 +52,21 @@ class ResourceQuotas:
         self._used: dict[str, QuotaUsage] = {}
         self._reservations: dict[str, LaneEntry] = {}
         self._reservation_ended_at: dict[str, float] = {}
-        self._in_a_row: dict[str, tuple[bool, int]] = {}  # (had they a size, how many), of the last claims
+        # The latest streak of claims: (whether they had `resources`, count).
+        self._in_a_row: dict[str, tuple[bool, int]] = {}
         self.unknown_tenants: set[str] = set()
-        """Tenants of which a new leader does not know yet what runs (takeover.py): they get none of their quota."""
+        """Tenants that get no quota, because a new leader does not know their running attempts yet (see
+        takeover.py).
+        """
         self.blocked_tenants: set[str] = set()
-        """Tenants of which a step with a size waits for the quota."""
+        """Tenants that have a step with `resources` waiting for quota."""
         self.has_freed_quota = False
-        """One of these has given some of it back."""
+        """Whether one of `blocked_tenants` has released quota."""
 
     def set_quotas(
         self, quotas: Mapping[str, Quota], dispatched: Iterable[tuple[AttemptKey, ReadyAttempt]]
     ) -> None:
-        """These hold from here on. `out`: what workers have, or are about to get."""
+        """Replace the quotas, and recompute usage from the attempts that workers have or are about to receive."""
         unbounded = float("inf")
         self.limits = {
             tenant: QuotaUsage(quota.millicpu_max or unbounded, quota.memory_bytes_max or unbounded)
@@ -74,11 +79,11 @@ class ResourceQuotas:
             self.claim(key, ready)
 
     def used(self, tenant: str) -> QuotaUsage:
-        """By all its attempts."""
+        """Return the total usage of the tenant's attempts."""
         return self._used.get(tenant, NO_QUOTA_USAGE)
 
     def usage_of(self, ready: ReadyAttempt) -> QuotaUsage:
-        """What an attempt of a tenant with a bound counts."""
+        """Return the amount that the attempt is charged. Its tenant must have a quota."""
         size = size_of(ready.program, ready.attempt)
         if size is not None:
             return QuotaUsage(size.millicpu, size.memory)
@@ -87,7 +92,7 @@ class ResourceQuotas:
         return QuotaUsage(min(SLOT_MILLICPU, self.limits[ready.execution.tenant].millicpu))
 
     def admits(self, entry: LaneEntry) -> bool:
-        """May it go now?"""
+        """Return whether the quota allows the attempt to be dispatched now."""
         assert entry.ready is not None, "it waits"
         tenant = entry.ready.execution.tenant
         if tenant not in self.limits or (use := self.usage_of(entry.ready)) == NO_QUOTA_USAGE:
@@ -105,7 +110,7 @@ class ResourceQuotas:
         return use.plus(self.used(tenant)).is_within(self.limits[tenant])
 
     def should_yield(self, sized: LaneEntry, rivals: Iterable[LaneEntry], now: float) -> bool:
-        """Is the quota first for one of these, which have no size, and a slot to go to?"""
+        """Return whether one of `rivals`, which declare no `resources` and have a free slot, gets the quota first."""
         if self._reservations.get(sized.lane.tenant) is sized:
             return False
         urgency = self._urgency(sized, now)
@@ -127,7 +132,9 @@ class ResourceQuotas:
         )
 
     def reserve_for(self, entry: LaneEntry, now: float) -> None:
-        """It has waited long for the quota: others of its tenant go only where there is room beside it."""
+        """Reserve quota for an attempt that has waited long. The tenant's other attempts may use only the
+        remainder.
+        """
         assert entry.ready is not None, "it waits"
         tenant = entry.ready.execution.tenant
         reserved = self._reservations.get(tenant)
@@ -145,17 +152,17 @@ class ResourceQuotas:
             self._reservations[tenant] = entry
 
     def reserved_entries(self) -> list[LaneEntry]:
-        """Those that room is kept for."""
+        """Return the waiting attempts that have a reservation."""
         return [entry for entry in self._reservations.values() if entry.ready is not None]
 
     def cancel_reservation(self, entry: LaneEntry) -> None:
-        """It could not go even if the quota let it."""
+        """Cancel the reservation of an attempt that could not be dispatched even with quota."""
         self._reservations = {
             tenant: reserved for tenant, reserved in self._reservations.items() if reserved is not entry
         }
 
     def claim(self, key: AttemptKey, ready: ReadyAttempt) -> None:
-        """It is out."""
+        """Charge a dispatched attempt to its tenant's quota."""
         tenant = ready.execution.tenant
         if tenant in self.limits and key not in self.claims:
             use = self.usage_of(ready)
@@ -167,7 +174,7 @@ class ResourceQuotas:
                 self._in_a_row[tenant] = has_size, count + 1 if had_size == has_size else 1
 
     def release(self, key: AttemptKey) -> None:
-        """It is not any more."""
+        """Release the quota that the attempt has claimed."""
         claim = self.claims.pop(key, None)
         if claim is not None:
             self._used[claim[0]] = self._used[claim[0]].plus(claim[1], -1)

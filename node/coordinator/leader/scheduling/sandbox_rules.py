@@ -1,4 +1,4 @@
-"""What goes only to workers that have walls: attempts with a Python step, of a tenant that has a `connect` rule."""
+"""Decides which attempts need a worker with a sandbox: Python steps of a tenant that has a `connect` rule."""
 
 from __future__ import annotations
 
@@ -19,34 +19,35 @@ _BUILT_IN: Final = {
 
 
 def is_python(step_type: str, level: int) -> bool:
-    """Does a step of this type run a user's function?"""
+    """Return whether a step of this type runs a user's function."""
     return step_type not in _BUILT_IN[level]
 
 
 def has_python(plan: ControlPlan, segment: SegmentPlan) -> bool:
-    """Does one of its steps?"""
+    """Return whether any step of the segment runs a user's function."""
     return not _BUILT_IN[plan.level].issuperset(map(plan.step_types.__getitem__, segment.steps))
 
 
 class StepRuleCache:
-    """What the rules of each tenant say of steps at all. A text is read once."""
+    """Caches the step actions that each tenant's rules mention, so that each rule text is parsed only once."""
 
     def __init__(self) -> None:
         self._parsed: dict[str, tuple[str, frozenset[str]]] = {}
         self._rights: RbacTables | None = None
         self._changes = 0
-        self._sandboxed: dict[str, bool] = {}  # by tenant, as of these two: it is asked for each task
+        # Cached by tenant until the rules change, since every task needs it.
+        self._sandboxed: dict[str, bool] = {}
 
     def actions(self, rights: RbacTables, tenant: str) -> frozenset[str]:
-        """Those of steps that a rule names, of the tenant or of all."""
+        """Return the step actions that the tenant's rules or the global rules mention."""
         return self._actions_of(rights, ALL) | self._actions_of(rights, tenant)
 
     def has_sandbox(self, rights: RbacTables, tenant: str) -> bool:
-        """As `StepJudge.has_walls`."""
+        """Return whether the tenant's steps are sandboxed. This matches `StepPolicyEvaluator.requires_sandbox`."""
         return "connect" in self._actions_of(rights, ALL) or "connect" in self._actions_of(rights, tenant)
 
     def needs_sandbox(self, rights: RbacTables, ready: ReadyAttempt) -> bool:
-        """By the rules as they are now."""
+        """Return whether the attempt needs a sandbox under the current rules."""
         if rights is not self._rights or rights.text_changes != self._changes:
             self._rights, self._changes, self._sandboxed = rights, rights.text_changes, {}
         tenant, program, segment = ready.execution.tenant, ready.program, ready.attempt.segment

@@ -1,27 +1,30 @@
-"""The leader's view of work: what is ready, who has room, what is out. Volatile: rebuilt from the state.
+"""The scheduler: tracks ready attempts, worker capacity and running attempts, and decides what is dispatched next.
 
-Attempts of one queue that ask for the same labels wait in one lane. What a worker gets next, of all that it may take:
+Attempts of one queue with the same labels wait in one lane. A worker gets the attempts that it may run in this order:
 
-1. A write that had its turn: it was granted for a slot, or could not be started. Were the slot given to the next, more
-   and more would be granted that do not run (docs/adr/0005-write-attempts-are-granted-by-a-window.md).
-2. Of each queue one hand-out in `aging_every` goes to what has waited `aging_s`, the longest waiting first. Beside
-   other flows of its own priority that is no greater part of the time.
-3. Else the highest priority, in whatever lane it waits. Queues that have work of it take turns.
-4. Within a queue and priority the *flow* that has had least: the time that it occupies, divided by its weight, is
-   counted in an `Account`, as expected at the hand-out and set right by the report; a flow that comes back after a
-   pause, or was passed over, starts with what the flow served last has (start-time fair queueing, as in stride
-   schedulers), so that nobody saves up. Whoever pushes an attempt names its flow. The flows of a tenant with a share
-   divide that among them.
-5. Within a flow first in, first out. Others than writes that could not be started come back in front of their priority.
+1. Writes that have had their turn, because they were granted for a slot or could not be started. Otherwise ever more
+   writes would be granted without running (docs/adr/0005-write-attempts-are-granted-by-a-window.md).
 
-Each hand-out costs the logarithm of the number of lanes and flows, however much waits. docs/adr/0013-flow.md says why.
-workers.py tells who gets it, nearest.py among regions; but while other lanes have work, a granted write goes where a
-slot was kept for it.
+2. Aged attempts. In each queue, one dispatch in `aging_every` goes to the oldest attempt that has waited `aging_s`.
+   Against other flows of the same priority, these get no more than that share of the time.
 
-Attempts with a size take no slot: they have the same order among themselves, and room.py tells who gets them. Those of
-a tenant with a quota wait while that is used (bounds.py).
+3. The highest priority, in whichever lane. Queues with work at that priority take turns.
 
-Nothing here is durable, and nothing needs to be: the state says which attempts are ACTIVE, workers say which they run.
+4. Within a queue and priority, the *flow* with the least service time divided by its weight. Its `FlowAccount` is
+   charged an estimate at dispatch, which the report corrects. A flow that was idle or skipped restarts at the virtual
+   time of the flow served last, so it cannot save up (start-time fair queueing, as in stride schedulers). The caller of
+   `push` names the flow. The flows of a tenant with a share divide that share.
+
+5. Within a flow, first in, first out. A non-write that could not be started returns to the front of its priority.
+
+A dispatch costs the logarithm of the number of lanes and flows, regardless of the backlog. docs/adr/0013-flow.md
+explains the design. worker_selection.py chooses the worker, and region_selection.py does so across regions. While other
+lanes have work, a granted write goes to the worker whose slot was reserved for it.
+
+*Sized* attempts, which declare `resources`, use no slot. They follow the same order among themselves, and
+resource_allocator.py chooses their worker. A tenant's attempts wait while its quota is used up (resource_quota.py).
+
+Nothing here is durable. A new leader rebuilds it from the state's ACTIVE attempts and the workers' reports.
 """
 
 from __future__ import annotations
@@ -60,11 +63,11 @@ from node.coordinator.state.state import AttemptKey, Stage, size_of
 from node.language.policies.policy import PREFER
 
 SIZED_AT_ONCE: Final = 32
-"""Hand-outs of one look at attempts with a size: each one compares the workers."""
+"""Maximum number of sized attempts that one pass dispatches, because each one compares all workers."""
 
 
 def labels_of(labels: Mapping[str, str]) -> tuple[Labels, Labels]:
-    """(required, preferred) of the labels in a step's policy."""
+    """Split the labels of a step's policy into (required, preferred)."""
     if not labels:
         return (), ()
     required = {name: value for name, value in labels.items() if not name.startswith(PREFER)}
@@ -75,12 +78,12 @@ def labels_of(labels: Mapping[str, str]) -> tuple[Labels, Labels]:
 
 
 def key_of(ready: ReadyAttempt) -> AttemptKey:
-    """The attempt's name in the whole cluster."""
+    """Return the key that identifies the attempt across the cluster."""
     return (ready.execution.id, ready.attempt.segment, ready.scope.path, ready.number)
 
 
 def is_current(ready: ReadyAttempt) -> bool:
-    """Does the state still want this attempt dispatched (or granted)?"""
+    """Return whether the state still expects this attempt to be dispatched or granted."""
     attempt = ready.attempt
     return (
         attempt.number == ready.number
@@ -95,60 +98,60 @@ def is_current(ready: ReadyAttempt) -> bool:
 def _accounts(
     ledger: FairShareLedger, tenant: str, share: float, flow: str, weight: float
 ) -> tuple[FlowAccount, FlowAccount]:
-    """Of a tenant with a share, and of one of its flows; both have one more waiting."""
-    account = ledger.account(f"{tenant}\n", share)  # no flow is called so
+    """Return the accounts of a tenant with a share and of one of its flows, counting a new attempt in both."""
+    account = ledger.account(f"{tenant}\n", share)  # No flow can have this name.
     if account.inner is None:
         account.inner = FairShareLedger()
     return account, account.inner.account(flow, weight)
 
 
 class Scheduler:
-    """Owner of ready queues and workers. All methods are called on the event loop."""
+    """Owns the ready queues and the workers. All methods must be called on the event loop."""
 
     def __init__(self, *, aging_s: float = 300.0, aging_every: int = 4) -> None:
         self._aging_s = aging_s
         self._aging_every = aging_every
         self._queues: dict[str, ReadyQueue] = {}
         self._lanes: dict[LaneKey, Lane] = {}
-        self._busy: dict[LaneKey, Lane] = {}  # those with work
+        self._busy: dict[LaneKey, Lane] = {}  # Lanes with waiting attempts.
         self._waiting: dict[AttemptKey, LaneEntry] = {}
-        self._sized = ReadyQueue("")  # of all lanes with a size
+        self._sized = ReadyQueue("")  # Shared by all sized lanes.
         self._busy_sized: dict[Lane, None] = {}
         self.needs_sized_pass = False
-        """One with a size has come, or room for one may have, since `assign_sized`."""
+        """Whether a sized attempt has arrived, or capacity may have been freed, since the last `assign_sized`."""
         self.quotas = ResourceQuotas(aging_s=aging_s, aging_every=aging_every)
         self._allocator = ResourceAllocator(self.quotas, aging_s=aging_s, aging_every=aging_every)
         self.charged: dict[AttemptKey, LaneEntry] = {}
-        """Of what is out: those whose flow had others beside it."""
+        """Dispatched attempts whose flow had competitors, so that their charge needs correcting when they end."""
         self._awaiting_grant: dict[AttemptKey, Worker] = {}
-        self._assigned: dict[AttemptKey, Worker] = {}  # who runs it
-        self._hedged: dict[AttemptKey, Worker] = {}  # who runs it too (hedges.py)
-        self._by_tenant: defaultdict[str, int] = defaultdict(int)  # waiting attempts
-        self._number = 0  # of attempts pushed
-        self._turn = 0  # hand-outs
+        self._assigned: dict[AttemptKey, Worker] = {}  # The worker of each running attempt.
+        self._hedged: dict[AttemptKey, Worker] = {}  # The second worker of a hedged attempt.
+        self._by_tenant: defaultdict[str, int] = defaultdict(int)  # Number of waiting attempts.
+        self._number = 0  # Counts pushes.
+        self._turn = 0  # Counts dispatches.
         self.workers: dict[str, Worker] = {}
         self.multi_region: MultiRegionContext | None = None
-        """None: they all stand in the leader's region."""
+        """The multi-region context, or None if all workers are in the leader's region."""
         self._inspector = QueueInspector(self._busy, self.workers, self._allocator, self.quotas, aging_s)
         self.on_worker_added: Callable[[], None] = lambda: None
-        """One has come."""
         self.on_withdrawn: Callable[[], None] = lambda: None
-        """An attempt has gone for which room or quota may have been kept: others are to be handed out."""
+        """Called when a withdrawn attempt may have freed reserved capacity or quota, so that others can be
+        dispatched.
+        """
         self.paused_queues: Collection[str] = ()
-        """Nothing of these is handed out. Whoever changes it has `assign` called."""
+        """Queues from which nothing is dispatched. After changing this, arrange a call to `assign`."""
         self.dispatched_total = 0
-        self.aged_total = 0  # of these: because they had waited long enough
+        self.aged_total = 0  # Dispatches that were due to aging.
 
-    # ---- workers ---------------------------------------------------------------------------------------------
+    # ---- Workers -------------------------------------------------------------------------------------------
 
     def add_worker(self, worker: Worker) -> None:
-        """A worker with room has come."""
         self.workers[worker.id] = worker
         self.needs_sized_pass = True
         self.on_worker_added()
 
     def remove_worker(self, worker_id: str) -> list[ReadyAttempt]:
-        """It is gone; these are what nobody but it had."""
+        """Remove a worker, and return the attempts that ran only there."""
         worker = self.workers.pop(worker_id, None)
         if worker is None:
             return []
@@ -158,7 +161,7 @@ class Scheduler:
         return [ready for key, ready in worker.running.items() if self._unassign(worker, key)]
 
     def release(self, worker_id: str, key: AttemptKey) -> ReadyAttempt | None:
-        """An attempt of this worker has ended: its slot is free. None if it was not known to be there."""
+        """Free the slot of an ended attempt. Returns the attempt, or None if it was not assigned to this worker."""
         worker = self.workers.get(worker_id)
         ready = worker.running.pop(key, None) if worker is not None else None
         if worker is not None and ready is not None:
@@ -184,7 +187,7 @@ class Scheduler:
         return ready
 
     def _unassign(self, worker: Worker, key: AttemptKey) -> bool:
-        """The worker does not run it any more. True: nobody does."""
+        """Unassign the attempt from the worker, and return whether that was its only worker."""
         other = self._hedged.pop(key, None) if self._hedged else None
         if other is None:
             self._assigned.pop(key, None)
@@ -196,7 +199,7 @@ class Scheduler:
         return False
 
     def hedge_worker_for(self, key: AttemptKey, queue: str, required: Labels) -> Worker | None:
-        """Who could run an attempt beside the worker that has it: the nearest with most room, or None."""
+        """Return a second worker for the attempt: the nearest one with the most free capacity, or None."""
         if key in self._hedged:
             return None
         current = self._assigned[key]
@@ -206,7 +209,7 @@ class Scheduler:
         return max(fitting, key=lambda worker: (-worker.way_s, worker.free), default=None)
 
     def assign_hedge(self, ready: ReadyAttempt, worker: Worker) -> None:
-        """A second worker has this attempt."""
+        """Record that a second worker runs the attempt."""
         key = key_of(ready)
         assert key in self._assigned, "somebody has it"
         assert key not in self._hedged, "two are enough"
@@ -214,14 +217,14 @@ class Scheduler:
         self._hedged[key] = worker
 
     def cancel(self, key: AttemptKey) -> None:
-        """Tell whoever has it to stop, this once."""
+        """Send a cancellation to the attempt's workers, without repeating it."""
         for where in (self._assigned, self._hedged):
             worker = where.get(key)
             if worker is not None:
                 worker.sink.cancel(*key)
 
     def stop(self, key: AttemptKey, *, gently: bool = False) -> None:
-        """Whoever has it is to stop. They are told now, and by `stop_again` until it has ended: words get lost."""
+        """Make the attempt's workers stop it. Messages can be lost, so `resend_stops` repeats this until it ends."""
         for where in (self._assigned, self._hedged):
             worker = where.get(key)
             if worker is not None:
@@ -243,12 +246,12 @@ class Scheduler:
             worker.sink.cancel(*key, gently=gently)
 
     def undo_dispatch(self, key: AttemptKey) -> None:
-        """`assign` gave this one to a worker, and it does not go there."""
+        """Undo an assignment by `assign` that will not be sent to the worker."""
         self.release(self._assigned[key].id, key)
         self.dispatched_total -= 1
 
     def adopt(self, worker_id: str, ready: ReadyAttempt) -> Worker:
-        """A worker that is here runs this attempt already; nobody else is known to."""
+        """Record that an attached worker already runs the attempt, which must not be assigned elsewhere."""
         worker = self.workers[worker_id]
         key = key_of(ready)
         assert key not in self._assigned, "an attempt is with one worker"
@@ -260,7 +263,7 @@ class Scheduler:
         return worker
 
     def set_quotas(self, quotas: Mapping[str, Quota]) -> None:
-        """These bound what is out from here on. What waits has to be pushed `anew`."""
+        """Replace the tenants' quotas. Waiting attempts must then be pushed again with `anew`."""
         dispatched = [(key, ready) for _, key, ready in self.all_running()]
         dispatched += [
             (key, reservation.ready)
@@ -272,7 +275,7 @@ class Scheduler:
 
     @staticmethod
     def correct_charge(entry: LaneEntry, occupied_s: float) -> None:
-        """One of `charged` has ended, and occupied so much."""
+        """Replace the estimated charge of an ended attempt from `charged` with the time that it actually occupied."""
         assert entry.charged_s is not None, "it had its turn"
         entry.account.correct_charge(occupied_s - entry.charged_s)
         if entry.inner is not None:
@@ -280,28 +283,28 @@ class Scheduler:
 
     @property
     def capacity(self) -> int:
-        """Slots of all workers together."""
+        """The total capacity of all workers."""
         return sum(worker.capacity for worker in self.workers.values())
 
     @property
     def running(self) -> int:
-        """Attempts that are out."""
+        """The number of dispatched attempts."""
         return len(self._assigned)
 
     def is_running(self, key: AttemptKey) -> bool:
-        """Is this attempt with a worker?"""
+        """Return whether the attempt is assigned to any worker."""
         return key in self._assigned
 
     def running_keys(self) -> list[AttemptKey]:
-        """All that are."""
+        """Return the keys of all dispatched attempts."""
         return list(self._assigned)
 
     def has(self, worker_id: str, key: AttemptKey) -> bool:
-        """Is it with this one?"""
+        """Return whether the attempt is assigned to this worker."""
         worker = self.workers.get(worker_id)
         return worker is not None and key in worker.running
 
-    # ---- work ------------------------------------------------------------------------------------------------
+    # ---- Queueing and dispatch -----------------------------------------------------------------------------
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -320,8 +323,12 @@ class Scheduler:
         in_front: bool = False,
         anew: bool = False,
     ) -> None:
-        """Queue an attempt. One that was granted, and with `in_front` one that had its turn, goes before its equals;
-        if it writes, before all. `share`: of its tenant. `anew`: one that waits elsewhere moves here."""
+        """Queue an attempt.
+
+        One that was granted, or has had its turn (`in_front`), goes to the front of its priority, or ahead of
+        everything if it is a write. `share` is its tenant's share. With `anew`, an attempt that already waits in
+        another lane is moved.
+        """
         key = key_of(ready)
         reservation = self._release_grant_reservation(key) if self._awaiting_grant else None
         if reservation is not None:
@@ -360,7 +367,9 @@ class Scheduler:
         lane.push(entry)
 
     def _release_grant_reservation(self, key: AttemptKey) -> tuple[str, float | None] | None:
-        """No room is kept for its grant any more. (where that was, what it was charged), if any was."""
+        """Release the capacity reserved for a pending grant. Returns (worker id, charge), or None if there
+        was none.
+        """
         worker = self._awaiting_grant.pop(key, None)
         if worker is None:
             return None
@@ -369,7 +378,7 @@ class Scheduler:
         return worker.id, worker.reserved.pop(key).charged_s
 
     def _lane(self, key: LaneKey) -> Lane:
-        """The lane, which gets work now."""
+        """Return the lane, creating it if needed, and register it as busy."""
         lane = self._lanes.get(key)
         if lane is None:
             if len(self._lanes) > len(self._busy) + IDLE_LANES_MAX:
@@ -396,7 +405,7 @@ class Scheduler:
 
     @property
     def has_sized(self) -> bool:
-        """Does an attempt with a size wait?"""
+        """Whether a sized attempt is waiting."""
         return bool(self._busy_sized)
 
     def waiting_of(self, tenant: str) -> int:
@@ -432,32 +441,34 @@ class Scheduler:
         return ready
 
     def waiting_keys(self) -> list[AttemptKey]:
-        """Of all that wait, those that came first before the others."""
+        """Return the keys of all waiting attempts, in arrival order."""
         return list(self._waiting)
 
     def waiting(self, key: AttemptKey) -> ReadyAttempt | None:
-        """The attempt, if it is ready and not handed out."""
+        """Return the attempt if it waits in a ready queue."""
         entry = self._waiting.get(key)
         return entry.ready if entry is not None else None
 
     def knows(self, key: AttemptKey) -> bool:
-        """Is it waiting here, asked a grant for, or with a worker?"""
+        """Return whether the attempt is queued, waits for a grant, or is at a worker."""
         return key in self._waiting or key in self._awaiting_grant or key in self._assigned
 
     def worker_of(self, key: AttemptKey) -> Worker | None:
-        """Who runs it."""
+        """Return the worker that runs the attempt, if any."""
         return self._assigned.get(key)
 
     def who_runs(self, key: AttemptKey) -> str | None:
-        """The same for people; of a hedged attempt both."""
+        """Return the id of the attempt's worker for display, or both ids if it is hedged."""
         found = [where[key].id for where in (self._assigned, self._hedged) if key in where]
         return " and ".join(found) or None
 
     def assign(
         self, now: float = float("-inf"), count_max: int | None = None, *, at: float = 0.0
     ) -> tuple[list[tuple[Worker, list[ReadyAttempt]]], list[AttemptKey]]:
-        """Hand out as much as there are slots for, up to `count_max`: (worker, attempts) to submit, and grants to be
-        proposed. `now`: cluster time; `at`: the same moment as `Worker.handed` will have it."""
+        """Assign up to `count_max` attempts to free slots. Returns each worker's batch, and the grants to propose.
+
+        `now` is cluster time, and `at` is the event loop time to store in `Worker.dispatched`.
+        """
         batches: dict[str, list[ReadyAttempt]] = {}
         grants: list[AttemptKey] = []
         free = []
@@ -499,9 +510,7 @@ class Scheduler:
                 order.drop(lane)
                 continue
             if entry.granted_for and order is not None and order.count > 1:
-                best = (
-                    self._granted_worker(entry) or best
-                )  # the best slot may be the only one for another lane
+                best = self._granted_worker(entry) or best  # Another lane may depend on the best slot.
             if (
                 self._charge_and_remove(entry, horizon, ready.program.occupies_s[key[1]])
                 and order is not None
@@ -535,7 +544,7 @@ class Scheduler:
     def assign_sized(
         self, now: float = float("-inf"), count_max: int | None = None, *, at: float = 0.0
     ) -> tuple[list[tuple[Worker, list[ReadyAttempt]]], list[AttemptKey]]:
-        """The same for attempts with a size: as many as there is room for; if more may go, there is news again."""
+        """Assign sized attempts, like `assign`. Sets `needs_sized_pass` if another pass could dispatch more."""
         self.needs_sized_pass = self.quotas.has_freed_quota = False
         batches: dict[Worker, list[ReadyAttempt]] = {}
         grants: list[AttemptKey] = []
@@ -575,16 +584,16 @@ class Scheduler:
 
     @property
     def has_stale_reservation(self) -> bool:
-        """Is a worker kept for an attempt whose quota has gone to others since? `assign_sized` finds out."""
+        """Whether a worker is reserved for an attempt that has since lost its quota. `assign_sized` releases it."""
         return self._allocator.has_stale_reservation
 
     @property
     def has_yielded(self) -> bool:
-        """Has `assign_sized` left a quota to `assign`? What that does not take is for another look."""
+        """Whether `assign_sized` has left quota to `assign`. Any unused part needs another sized pass."""
         return self._allocator.has_yielded
 
     def _rivals(self) -> dict[str, list[LaneEntry]]:
-        """Of tenants with a quota: who is next in each lane without a size for which a slot is free."""
+        """Return the next unsized attempts that have a free slot and compete for each tenant's quota."""
         rivals: dict[str, list[LaneEntry]] = {}
         tenants = {lane.tenant for lane in self._busy_sized} if self.quotas.limits else ()
         lanes = (
@@ -598,7 +607,7 @@ class Scheduler:
         return rivals
 
     def _is_wanted(self, entry: LaneEntry) -> bool:
-        """One that the state has moved on from is taken out."""
+        """Return whether the entry's attempt is still current, and remove the entry if it is not."""
         if entry.ready is not None and is_current(entry.ready):
             return True
         del self._waiting[entry.key]
@@ -606,13 +615,13 @@ class Scheduler:
         return False
 
     def _granted_worker(self, entry: LaneEntry) -> Worker | None:
-        """The worker that a write was granted for, while it can still take it."""
+        """Return the worker for which a write was granted, if it can still accept it."""
         worker = self.workers.get(entry.granted_for)
         queue, required = entry.lane.key[:2]
         return worker if worker is not None and worker.left > 0 and worker.accepts(queue, required) else None
 
     def _open_lanes(self) -> Collection[Lane]:
-        """Those with work for slots whose queue is not paused."""
+        """Return the unsized lanes that have work and whose queue is not paused."""
         if not self.paused_queues and not self._busy_sized:
             return self._busy.values()
         lanes = self._busy.values()
@@ -621,11 +630,11 @@ class Scheduler:
     def _charge_and_remove(
         self, entry: LaneEntry, horizon: float, cost_s: float, is_in_turn: bool = True
     ) -> bool:
-        """It is handed out: count it. True: ranks may have become more urgent, as it is the turn of what has aged."""
+        """Account for a dispatch. Returns True if an aging turn is next, which can make other ranks more urgent."""
         lane = entry.lane
         queue = lane.queue
         self._turn += 1
-        if entry.is_owed:  # its turn is counted already
+        if entry.is_owed:  # Its turn was already counted.
             self._remove(entry)
             return False
         queue.turn = self._turn
@@ -647,7 +656,7 @@ class Scheduler:
         self._remove(entry)
         return is_due
 
-    # ---- figures ---------------------------------------------------------------------------------------------
+    # ---- Statistics ----------------------------------------------------------------------------------------
 
     def backlog(self) -> dict[str, int]:
         """Waiting attempts per queue."""
@@ -657,12 +666,15 @@ class Scheduler:
         return counts
 
     def dispatched_by_queue(self) -> dict[str, int]:
-        """Attempts handed out per queue, since it was first heard of; one that was long without work begins anew."""
+        """Return the dispatch count of each queue. The count of a long-idle queue may restart from zero."""
         return {name: queue.dispatched_total for name, queue in self._queues.items()}
 
     def capacity_for(self, queues: Iterable[str]) -> int:
-        """How many attempts those workers are given at once that take one of these queues. A window that a pause has
-        cut counts with its aim: it grows again only when enough is there to fill it."""
+        """Return how many attempts the workers of these queues can be given at once.
+
+        A prefetch window that has shrunk after a pause counts at its target size, because it regrows only if there is
+        enough work to fill it.
+        """
         return sum(
             max(worker.prefetch_limit, min(worker.capacity, int(worker.window.aim)) if worker.window else 0)
             for worker in self.workers.values()
@@ -670,7 +682,7 @@ class Scheduler:
         )
 
     def oldest(self) -> dict[str, float]:
-        """Cluster time since which the attempt of each queue waits that has waited longest."""
+        """Return, for each queue, the cluster time since which its oldest attempt has been waiting."""
         found: dict[str, float] = {}
         for (name, *_), lane in self._busy.items():
             entry = lane.oldest()
@@ -679,20 +691,20 @@ class Scheduler:
         return found
 
     def waiting_reasons(self) -> list[WaitingReason]:
-        """Who could take what waits, lane by lane."""
+        """Return each lane's backlog and the workers that could run it."""
         return self._inspector.waiting_reasons()
 
     def queue_position(self, key: AttemptKey) -> AttemptQueuePosition | None:
-        """Where an attempt stands that waits for a worker; None if it does not. Linear in what waits of its flow."""
+        """Return the attempt's queue position, or None if it is not queued. This is linear in its flow's backlog."""
         entry = self._waiting.get(key)
         return self._inspector.queue_position(entry) if entry is not None else None
 
     def why_not_taken(self, key: AttemptKey) -> str:
-        """Why nobody has taken an attempt that waits, for people."""
+        """Return a message that explains why a waiting attempt has not been dispatched."""
         return self._inspector.why_not_taken(self._waiting[key])
 
     def clear(self) -> None:
-        """Forget what waits and what is asked for; workers and what they run stay."""
+        """Drop all waiting attempts and pending grants. The workers and their running attempts remain."""
         self._queues.clear()
         self._lanes.clear()
         self._busy.clear()
@@ -707,7 +719,7 @@ class Scheduler:
             self._release_grant_reservation(key)
 
     def all_running(self) -> Iterator[tuple[Worker, AttemptKey, ReadyAttempt]]:
-        """Everything that is out."""
+        """Yield every dispatched attempt with its worker."""
         for worker in self.workers.values():
             for key, ready in worker.running.items():
                 yield worker, key, ready

@@ -1,4 +1,4 @@
-"""Why an attempt waits although workers take its queue and have its labels, for `why`."""
+"""Explains, for `why`, why an attempt waits although there are workers with its queue and labels."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from node.language.policies.resources import CPU, MEMORY, amount_text, amounts_o
 
 
 class UnschedulableReason(NamedTuple):
-    """As a `Reason` has them."""
+    """The reason why an attempt cannot be scheduled. The fields are those of a `Reason`."""
 
     code: str
     text: str
@@ -26,7 +26,7 @@ class UnschedulableReason(NamedTuple):
 def why_unschedulable(
     entry: LaneEntry, workers: Collection[Worker], allocator: ResourceAllocator, quotas: ResourceQuotas
 ) -> UnschedulableReason | None:
-    """None: it waits for a slot, or no live worker has its queue and labels."""
+    """Return the reason, or None if the attempt only waits for a slot or no live worker has its queue and labels."""
     lane = entry.lane
     queue, required = lane.key[:2]
     fitting = [worker for worker in workers if worker.slots and worker.accepts(queue, required)]

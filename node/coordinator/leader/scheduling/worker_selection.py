@@ -1,9 +1,11 @@
-"""Workers as the scheduler sees them, and which of them gets an attempt.
+"""The scheduler's model of a worker, and the choice of a worker for an attempt.
 
-A label is asked for with `name: value`, and preferred with `prefer:name: value`: of the workers that fit, those with
-most of the preferred labels are taken first, and of these the one with most room. But a task that is known to take less
-than its way to another node stays on the leader's own while little is to be done there. Regions that are
-preferred count before all labels; nearest.py tells what distance counts.
+A step requires a label with `name: value`, and prefers one with `prefer:name: value`. Among the matching workers, those
+with the most preferred labels win, and then the one with the most free capacity. A preferred region outweighs all other
+labels. region_selection.py adds the effect of distance.
+
+A task that is known to cost less than sending it to another node stays on the leader's node, as long as that has little
+work.
 """
 
 from __future__ import annotations
@@ -36,24 +38,25 @@ from node.worker.messages import TaskFrame
 NOT_REPORTED: Final = "it has not told this leader yet"
 UNPACKING: Final = "it is being unpacked"
 SHORT_TASK_S: Final = 0.0002
-"""What sending a task to another node, and its report back, takes of all processors together: a task that takes less
-stays here."""
+"""The total CPU time for sending a task to another node and receiving its report. A shorter task stays local."""
 LOCAL_WORK_S: Final = 0.004
-"""… while so much is to be done here for each slot. It waits no longer than it would be under way."""
+"""The work per slot up to which short tasks stay local. They then wait no longer than a round trip would take."""
 
 
 class WorkerSink(Protocol):
-    """Where tasks go: a pool of runners here, or a link to another node's."""
+    """A destination for tasks: the local runner pool, or a peer connection to another node's pool."""
 
     def submit(self, tasks: list[TaskFrame]) -> None:
-        """Run these. Each ends in exactly one outcome, given to the coordinator."""
+        """Run the tasks. Each one produces exactly one outcome for the coordinator."""
         ...
 
     def cancel(
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
     ) -> None:
-        """Stop this attempt; its outcome still comes. Nothing if it is unknown. `gently`: it may run to its end rather
-        than take its runner with it."""
+        """Stop an attempt, if it is known. Its outcome is still reported.
+
+        With `gently`, the attempt may finish if stopping it would kill its runner.
+        """
         ...
 
     def give_back(self, key: AttemptKey, *, cancelled: bool) -> None:
@@ -62,15 +65,18 @@ class WorkerSink(Protocol):
 
 
 class PendingGrant(NamedTuple):
-    """A write whose grant is on its way, and what its flow was charged, if that is to be set right."""
+    """A write whose grant is being committed. `charged_s` is its flow's charge, if that needs correcting later."""
 
     ready: ReadyAttempt
     charged_s: float | None
 
 
 class Worker:
-    """Somebody with runner slots. `capacity`: how many attempts it takes at once (its credits); `window`: how many of
-    these it is given, as it orders nothing."""
+    """A node with runner slots, as the scheduler sees it.
+
+    `capacity` is the number of attempts that it accepts at once (its credits). `window` limits how many it is actually
+    given, because a worker does not prioritize its tasks.
+    """
 
     __slots__ = (
         "busy",
@@ -115,46 +121,48 @@ class Worker:
         self.id = id
         self.sink = sink
         self.capacity = capacity
-        self.credits = capacity  # what that would be if its region were not drained
-        self.queues = queues  # None: all
+        self.credits = capacity  # The capacity that it has unless its region is drained.
+        self.queues = queues  # None means all queues.
         self.labels = dict(labels or {})
         self.region = site_of(self.labels).region
-        self.way_s = 0.0  # from the leader and back; 0: it stands in the leader's region
-        self.is_drained = self.is_drilled = False  # its region
+        self.way_s = 0.0  # Round-trip time from the leader, or 0 in the leader's region.
+        self.is_drained = self.is_drilled = False  # The state of its region.
         self.capabilities: WorkerCapabilities | None = None
         self.offer: ResourceOffer | None = None
         self.packages: Mapping[str, str] = {}
-        """By pin: why it lacks that; "": it has it. Empty for a moment after it has reported."""
+        """Why each package pin is unavailable, or "" if the worker has it. This is briefly empty after a report."""
         self.running: dict[AttemptKey, ReadyAttempt] = {}
-        self.reserved: dict[AttemptKey, PendingGrant] = {}  # grants asked for: they will need a slot
+        self.reserved: dict[AttemptKey, PendingGrant] = {}  # Pending grants, which will each need a slot.
         self.holding: dict[AttemptKey, tuple[ResourceSize, float]] = {}
-        """(what, since when), of those among both that have a size: they take no slot."""
-        self.since = 0.0  # when it came to this leader, by the clock of `handed`
-        self.window = window  # None: all that it takes
-        self.stopping: dict[AttemptKey, bool] = {}  # of these: what is to stop -> whether it was asked gently
+        """The resources and start time of each sized attempt in `running` or `reserved`. These use no slot."""
+        self.since = 0.0  # Event loop time at which it attached to this leader.
+        self.window = window  # None means no prefetch limit.
+        self.stopping: dict[AttemptKey, bool] = {}  # Attempts to stop, each with its `gently` flag.
         self.finishing: dict[AttemptKey, bool] = {}
         """Writes that may finish but must not start, each with whether its execution is cancelled."""
         self.dispatched: dict[AttemptKey, tuple[float, float]] = {}
-        """(when, how much work it is likely to be), of what it was given by `assign`."""
-        self.work_s = 0.0  # the latter together
+        """The dispatch time and the estimated work of each attempt that `assign` has given to this worker."""
+        self.work_s = 0.0  # The sum of that estimated work.
         self.waiting: dict[AttemptKey, tuple[str, float]] = {}
-        """(for which store, when that was heard), of those that wait: they are ahead of nothing, and in no window."""
-        self.is_local = False  # it is on this node: nothing that goes there takes a link
-        self.left = 0  # what `free` was, less what it was given since: while attempts are handed out
-        self.slots = 1  # runners
-        self.busy: float | None = None  # how many of them, in the mean; None: it does not tell
-        self.votes = False  # may vote: it is here for more than its runners
+        """The store that each blocked attempt waits for, and when that was reported. These do not count as
+        prefetched.
+        """
+        self.is_local = False  # On the leader's node, so it needs no peer connection.
+        self.left = 0  # The part of `free` that remains during a scheduling pass.
+        self.slots = 1  # The number of runners.
+        self.busy: float | None = None  # Mean number of busy runners, if reported.
+        self.votes = False  # Whether it is a voter, and so is needed for more than its runners.
 
     @property
     def prefetch_limit(self) -> int:
-        """How many it is given at once."""
+        """The number of attempts that the worker is given at once."""
         if self.window is not None and self.window.size < self.capacity:
             return int(self.window.size)
         return self.capacity
 
     @property
     def free(self) -> int:
-        """How many more it is given now."""
+        """The number of additional attempts that the worker can be given now."""
         limit = self.capacity
         if self.window is not None and self.window.size < limit:
             limit = int(self.window.size)
@@ -164,7 +172,7 @@ class Worker:
 
     @property
     def reserved_resources(self) -> ResourceSize:
-        """What is reserved here."""
+        """The total resources that sized attempts have reserved."""
         sums: Counter[str] = Counter()
         for size, _ in self.holding.values():
             sums.update(amounts_of(size))
@@ -172,7 +180,7 @@ class Worker:
 
     @property
     def free_resources(self) -> dict[str, int]:
-        """Of its offer, as `amounts_of`."""
+        """The unreserved part of the worker's offer, in the format of `amounts_of`."""
         left = amounts_of(self.offer.size) if self.offer is not None else {CPU: 0, MEMORY: 0}
         for size, _ in self.holding.values():
             left[CPU] -= size.millicpu
@@ -182,18 +190,20 @@ class Worker:
         return left
 
     def dominant_share(self, size: ResourceSize) -> float:
-        """What a second of so much counts in shares: its greatest part of this node, in processors."""
+        """Return the fair-share cost per second of `size`: its largest share of any of this node's
+        resources, in CPUs.
+        """
         total = amounts_of(self.offer.size if self.offer is not None else size)
         part = max([amount / max(total.get(name, 0), amount, 1) for name, amount in amounts_of(size).items()])
         return part * total[CPU] / 1000
 
     @property
     def is_preemptible(self) -> bool:
-        """May it be taken away?"""
+        """Whether the node may be reclaimed at any time."""
         return self.labels.get(PREEMPTIBLE[0]) == PREEMPTIBLE[1]
 
     def accepts(self, queue: str, required: Labels = ()) -> bool:
-        """May attempts of this queue that ask for these labels go here?"""
+        """Return whether the worker serves the queue and has the required labels."""
         if self.queues is not None and queue not in self.queues:
             return False
         return not required or all(map(self._has, required))
@@ -208,17 +218,17 @@ class Worker:
         return self.has_sandbox if label == SANDBOX_LABEL else self.labels.get(label[0]) == label[1]
 
     def why_lacks_package(self, pin: str) -> str:
-        """Nothing if it has this package."""
+        """Return why the worker does not have the package, or "" if it does."""
         return self.packages.get(pin, NOT_REPORTED)
 
     @property
     def has_sandbox(self) -> bool:
-        """Can it put steps behind them?"""
+        """Whether the worker can run steps in a sandbox."""
         return self.capabilities is not None and self.capabilities.has_sandbox
 
     @property
     def why_no_sandbox(self) -> str:
-        """What it lacks for that, if anything."""
+        """The reason why the worker has no sandbox, or "" if it has one."""
         if self.has_sandbox:
             return ""
         return (
@@ -226,7 +236,7 @@ class Worker:
         ) or "its release knows no walls"
 
     def preference_score(self, preferred: Labels) -> int:
-        """How many of the preferred labels it has; a place further ahead among the regions is worth more than all."""
+        """Count the preferred labels that the worker has. A better-ranked region outweighs all other labels."""
         score = 0
         for name, value in preferred:
             if name != REGION:
@@ -237,7 +247,7 @@ class Worker:
 
 
 class WorkerCandidates:
-    """Workers that take a lane's attempts, best first, with what they had left when they were put there."""
+    """A heap of the workers that match a lane, best first. Their free capacity is refreshed lazily."""
 
     __slots__ = ("_heap", "_local")
 
@@ -250,7 +260,7 @@ class WorkerCandidates:
         ]
         heapq.heapify(self._heap)
         self._local: Worker | None = None
-        """The one on this node, if none is liked better and it has nothing of unknown length from another leader."""
+        """The local worker, unless another is preferred or it runs adopted attempts of unknown length."""
         for score, _, _, worker in self._heap:
             if (
                 worker.is_local
@@ -260,14 +270,14 @@ class WorkerCandidates:
                 self._local = worker
 
     def best(self, ready: ReadyAttempt, cost_s: float) -> Worker | None:
-        """Who gets this one, which is likely to take so long; None when nobody has room."""
+        """Return the worker for an attempt with this estimated cost, or None if all are full."""
         local = self._local
         if (
             local is not None
             and local.left
             and cost_s <= SHORT_TASK_S
             and local.work_s + cost_s <= LOCAL_WORK_S * local.slots
-            and not (ready.attempt.failures or ready.attempt.lost)  # else it may fail for this node
+            and not (ready.attempt.failures or ready.attempt.lost)  # This node may have caused the failure.
         ):
             return local
         heap = self._heap

@@ -1,4 +1,4 @@
-"""What one caller may do, by the rules and grants that were there when it came: decided once, and remembered."""
+"""Evaluates and caches one caller's permissions, under the rules and grants that existed when the caller arrived."""
 
 from __future__ import annotations
 
@@ -34,16 +34,19 @@ from node.coordinator.state.auth.rbac import TemporaryGrant
 from node.errors import AgreementNeeded, Forbidden, LoginTooOld, RuleFailed, Unsigned
 
 DECISION_TTL_S: Final = 30.0
-"""So long a decision counts at most, unless rules or grants change."""
+"""The longest time for which a decision is cached. A change of rules or grants invalidates it sooner."""
 _TRIED_MAX: Final = 400
-"""Workflows, for whether a caller may do something to any: one of each rule, and some of its grants."""
+"""Maximum number of workflows that are tried to decide whether a caller has a permission on any of them.
+
+This covers one workflow of each rule, and some from the caller's grants.
+"""
 _TRIED_FOR_DISPLAY_MAX: Final = 50
-"""The same where nothing is decided by it, and for each permission: a try takes up to a millisecond."""
+"""The lower limit, per permission, for results that are only displayed. Each try takes up to a millisecond."""
 _CLUSTER_KINDS: Final = frozenset({"Cluster", "Queue"})
 
 
 class AuthorizationContext:
-    """Owner of its verdicts. Any thread may ask it."""
+    """The cached access decisions of one caller. It may be used from any thread."""
 
     __slots__ = (
         "_caller",
@@ -68,8 +71,11 @@ class AuthorizationContext:
         wall: float,
         on_cached: Callable[[int], None],
     ) -> None:
-        """`judges`: by the rules of its tenant with those of all, and by these alone. `grants`: (id, grant) of those
-        that it has. `grown` hears how many more things are remembered."""
+        """Create an empty context.
+
+        The first of the `evaluators` has the tenant's and the global rules, and the second only the global ones.
+        `grants` holds the caller's (id, grant) pairs. `on_cached` is called with the number of new cache entries.
+        """
         self._caller = caller
         self._evaluator, self._global_evaluator = evaluators
         self.grants = grants
@@ -77,23 +83,23 @@ class AuthorizationContext:
         self._on_cached = on_cached
         self._verdicts: dict[tuple[str, PolicyResource], AuthorizationDecision] = {}
         self.permits: set[tuple[str, tuple[str, str]]] = set()
-        """Those of them that are a yes."""
+        """The keys of the cached decisions that permit."""
         self._named: dict[str, dict[PolicyResource, None]] = {}
         steady_s = (
             self._evaluator.stable_for_s(caller, wall) if self._evaluator is not None else DECISION_TTL_S
         )
         self.until: Final = min([now + min(steady_s, DECISION_TTL_S), *(grant.until for _, grant in grants)])
-        """Cluster time from which it may be wrong."""
+        """The cluster time at which this context expires."""
 
     def role(self, thing: PolicyResource) -> str:
-        """The highest that it has for this thing."""
+        """Return the caller's highest role on the resource."""
         granted = (
             grant.role for _, grant in self.grants if grant_applies_to(grant, thing) and not grant.rules
         )
         return max([self._caller.role, *granted], key=role_rank)
 
     def verdict(self, permission: str, thing: PolicyResource) -> AuthorizationDecision:
-        """May the caller do that in its tenant?"""
+        """Decide whether the caller has the permission on a resource of their tenant."""
         found = self._verdicts.get((permission, thing))
         if found is None:
             found = self._verdicts[permission, thing] = self._decide(Permission(permission), thing)
@@ -103,11 +109,15 @@ class AuthorizationContext:
         return found
 
     def workflows(self, permission: Permission) -> list[PolicyResource]:
-        """One that stands for all others, and those of which its grants or rules may say something else."""
+        """Return the workflows that the caller's rules and grants name, after a wildcard for all others."""
         return [ANY, *(thing for thing in self._named_for(permission) if thing.kind == "Workflow")]
 
     def is_possible(self, permission: Permission) -> bool:
-        """May it do that to something, if others agree or after a fresh login? Where that is long to tell: perhaps."""
+        """Return whether the caller has the permission on any resource, if necessary after an approval or a fresh
+        login.
+
+        If there are too many resources to try, the result is True.
+        """
         things = [TENANT, CLUSTER, *self.workflows(permission), PolicyResource("Class", UNNAMED)]
         things += [thing for thing in self._named_for(permission) if thing.kind == "Class"]
         things = [thing for thing in things if thing.kind in RESOURCE_TYPES[permission]]
@@ -116,7 +126,9 @@ class AuthorizationContext:
         return is_found or len(things) > _TRIED_FOR_DISPLAY_MAX
 
     def _named_for(self, permission: Permission) -> dict[PolicyResource, None]:
-        """The first of each rule and grant, then the second, and so on."""
+        """Return the resources that rules and grants name, interleaved: the first of each, then the second,
+        and so on.
+        """
         if permission not in self._named:
             ruled = (
                 self._evaluator.named_resources_for(self._caller, permission)
@@ -135,17 +147,18 @@ class AuthorizationContext:
     def _decide(self, permission: Permission, thing: PolicyResource) -> AuthorizationDecision:
         if thing == SOME:
             return self._decide_for_any(permission)
-        is_one_of_many = thing.name not in ("", UNNAMED) and thing != INLINE_WORKFLOW  # nobody signs that one
+        # Inline workflows differ: they are never signed.
+        is_one_of_many = thing.name not in ("", UNNAMED) and thing != INLINE_WORKFLOW
         if is_one_of_many and thing not in self._named_for(permission):
             return self.verdict(permission, PolicyResource(thing.kind, UNNAMED))
-        if thing.kind in _CLUSTER_KINDS:  # no tenant's rules permit anything there
+        if thing.kind in _CLUSTER_KINDS:  # A tenant's rules cannot permit anything on the cluster.
             found = self._evaluate(self._global_evaluator, permission, thing)
             if found.answer == "no" or self._evaluator is self._global_evaluator:
                 return found
         return self._evaluate(self._evaluator, permission, thing)
 
     def _decide_for_any(self, permission: Permission) -> AuthorizationDecision:
-        """What a rule says of the tenant counts; else the best for one of its workflows."""
+        """Return the verdict on the tenant if a rule decides that, otherwise the best one for any of its workflows."""
         best = self.verdict(permission, TENANT)
         if best.answer == "yes" or "Workflow" not in RESOURCE_TYPES[permission]:
             return best
@@ -176,7 +189,9 @@ class AuthorizationContext:
 
 
 def caller_cache_key(caller: Caller) -> tuple[object, ...]:
-    """What of a caller a decision depends on. The node's own user logs in anew with each call."""
+    """Return the caller attributes that decisions depend on. The local user's login time is omitted, as it is always
+    new.
+    """
     return (
         caller.subject,
         caller.tenant,
@@ -194,12 +209,11 @@ def caller_cache_key(caller: Caller) -> tuple[object, ...]:
 
 
 def is_barred(verdict: AuthorizationDecision) -> bool:
-    """By a rule; else nothing permits it, or it is permitted."""
+    """Return whether a rule blocks the action, as opposed to its being permitted or merely lacking a permit."""
     return verdict.answer != "yes" and bool(verdict.rules or verdict.problem)
 
 
 def grant_applies_to(grant: TemporaryGrant, thing: PolicyResource) -> bool:
-    """Does it count for this thing?"""
     if thing.kind in _CLUSTER_KINDS and not grant.everywhere:
         return False
     return not grant.workflows or (thing.kind == "Workflow" and thing.name in grant.workflows)
@@ -208,7 +222,7 @@ def grant_applies_to(grant: TemporaryGrant, thing: PolicyResource) -> bool:
 def raise_denied(
     caller: Caller, permission: Permission, thing: PolicyResource, verdict: AuthorizationDecision
 ) -> NoReturn:
-    """Raises Forbidden or one of its kinds for a verdict that is no yes, with the rules and what helps."""
+    """Raise Forbidden or a subclass for a verdict that does not permit, naming the rules and a remedy."""
     thing = TENANT if thing == SOME else thing
     whose = (
         ""
@@ -251,7 +265,7 @@ def _signatures_text(caller: Caller, thing: PolicyResource, named: Sequence[str]
 
 
 def login_too_old_error(caller: Caller, verdict: AuthorizationDecision) -> LoginTooOld:
-    """Of a verdict that a fresh login would turn."""
+    """Return the error for a denial that a fresh login would reverse."""
     assert verdict.max_age_s is not None, "whoever asks has looked"
     by = f" ({format_policy_names(verdict.rules)})" if verdict.rules else ""
     text = f"this takes a login of the last {verdict.max_age_s} s{by}, and that of {caller.subject} is older"

@@ -1,8 +1,8 @@
-"""What callers may do, by the rules and grants that this replica has. Whoever looks something up for them asks here.
+"""Authorizes callers against the access rules and grants in this replica's state.
 
-Without rules and grants of its tenant a call was judged by its role when it came (node/api/server.py), and nothing is
-asked twice. With them the call says which permission it needs (`Caller.asks`), and each thing that is found on its way
-is judged by that: an execution by its workflow.
+If a tenant has no rules or grants, the role check in node/api/server.py is the only one. Otherwise the request carries
+the permission that it needs (`Caller.asks`), and any code that looks up a resource for it checks that permission here.
+An execution is checked through its workflow.
 """
 
 from __future__ import annotations
@@ -47,28 +47,29 @@ from node.coordinator.state.state import State
 from node.errors import AgreementNeeded, Forbidden, NotFound
 
 _READS: Final = frozenset({Permission.READ, Permission.WORKFLOWS})
-_CACHED_MAX: Final = 50_000  # decisions, some 400 bytes each; then they are decided anew
+_CACHED_MAX: Final = 50_000  # Decisions, of about 400 bytes each. Above this, the cache is cleared.
 
 
 class _RuleIndex:
-    """The rules and grants as they are between two changes, ready to be looked up."""
+    """An index of the rules and grants, with cached decisions. It is rebuilt whenever they change."""
 
     def __init__(self, rows: RbacTables, before: _RuleIndex | None) -> None:
         self.rows = rows
         self.changes = rows.changes
         self.grants: dict[str, dict[str, list[tuple[str, TemporaryGrant]]]] = {}
-        """By tenant, and by who has them."""
+        """The grants by tenant and grantee."""
         self.until: dict[tuple[str, str], float] = {}
-        """When the last grant ends: by (tenant, ""), and by (tenant, workflow) of those that name it."""
+        """When the last grant expires: under (tenant, "") for all, and under (tenant, workflow) for those
+        that name it.
+        """
         for (tenant, id), grant in rows.grants.items():
             if grant.suspended:
                 continue
             self.grants.setdefault(tenant, {}).setdefault(grant.who, []).append((id, grant))
             for name in ("", *grant.workflows):
                 self.until[tenant, name] = max(grant.until, self.until.get((tenant, name), 0.0))
-        known = (
-            before.evaluators if before is not None else {}
-        )  # reading 300 rules takes longer than a grant should
+        # Reuse parsed rules: parsing 300 of them for each new grant is too slow.
+        known = before.evaluators if before is not None else {}
         self.evaluators: dict[str, tuple[tuple[str, ...], PolicyEvaluator]] = {
             owner: each
             for owner, each in known.items()
@@ -82,7 +83,7 @@ class _RuleIndex:
         return tuple(texts[each].text for each in dict.fromkeys((ALL, owner)) if each in texts)
 
     def evaluator_for(self, tenant: str) -> PolicyEvaluator | None:
-        """By its rules and those of all tenants. None: there are none."""
+        """Return the evaluator for the tenant's rules and the global ones, or None if there are none."""
         owner = tenant if tenant in self.rows.texts else ALL
         if owner not in self.rows.texts:
             return None
@@ -92,7 +93,7 @@ class _RuleIndex:
         return self.evaluators[owner][1]
 
     def count_cached(self, count: int) -> None:
-        """So many more things are remembered."""
+        """Count new cache entries, and clear the cache if it is too large."""
         self._cached_count += count
         if self._cached_count > _CACHED_MAX:
             self._cached_count = 0
@@ -100,7 +101,7 @@ class _RuleIndex:
 
 
 class Authorizer:
-    """Of one replica."""
+    """Makes and caches the access decisions of one replica."""
 
     def __init__(self, state: Callable[[], State], clock: Clock, cluster_clock: ClusterClock) -> None:
         self._state = state
@@ -111,7 +112,7 @@ class Authorizer:
         self.logins: Final = LoginCache()
 
     def has_rules_or_grants(self, tenant: str) -> bool:
-        """Has this tenant, or have all, rules or grants that are not over? Else the table of roles is all there is."""
+        """Return whether any rules or unexpired grants apply to the tenant. If none do, roles alone decide."""
         rows = self._state().rights
         if rows.texts and (tenant in rows.texts or ALL in rows.texts):
             return True
@@ -127,7 +128,7 @@ class Authorizer:
         return known
 
     def context_for(self, caller: Caller) -> AuthorizationContext:
-        """What the caller may do now."""
+        """Return the caller's current authorization context, from the cache if possible."""
         index, key, now = self._current_index(), caller_cache_key(caller), self._cluster_clock.now()
         found = index.contexts.get(key)
         if found is not None and found.until > now:
@@ -140,19 +141,20 @@ class Authorizer:
             if each[1].until > now
         ]
         requester = current_caller()
-        if requester is not None and requester.subject == caller.subject:  # else somebody asks about them
+        # A query about another user does not use their grants.
+        if requester is not None and requester.subject == caller.subject:
             self._used.update((caller.tenant, id) for id, _ in grants)
         evaluators = index.evaluator_for(caller.tenant), index.evaluator_for(ALL)
         index.count_cached(1)
         found = AuthorizationContext(
             caller, evaluators, grants, now=now, wall=self._clock.wall(), on_cached=index.count_cached
         )
-        if self._cluster_clock.is_known:  # else a grant that seems over may not be
+        if self._cluster_clock.is_known:  # Otherwise a grant may only appear to have expired.
             index.contexts[key] = found
         return found
 
     def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:
-        """The short way of nearly all calls: is a yes remembered? Else `verdict` tells."""
+        """Return whether a permit is cached. This is the fast path for most requests. If it fails, use `verdict`."""
         rows, known = self._state().rights, self._index
         if known.rows is not rows or known.changes != rows.changes:
             return False
@@ -164,26 +166,28 @@ class Authorizer:
         )
 
     def verdict(self, caller: Caller, permission: Permission, thing: PolicyResource) -> AuthorizationDecision:
-        """May the caller do that in its tenant?"""
+        """Decide whether the caller has the permission on a resource of their tenant."""
         return self.context_for(caller).verdict(permission, thing)
 
     def role_of(self, caller: Caller, thing: PolicyResource) -> str:
-        """The highest that the caller has for this thing, grants counted."""
+        """Return the caller's highest role on the resource, including grants."""
         return self.context_for(caller).role(thing)
 
     def grants_of(self, caller: Caller, thing: PolicyResource) -> list[tuple[str, TemporaryGrant]]:
-        """(id, grant) of those that count for the caller and this thing."""
+        """Return (id, grant) for each of the caller's grants that applies to the resource."""
         return [
             (id, grant) for id, grant in self.context_for(caller).grants if grant_applies_to(grant, thing)
         ]
 
     def permitted(self, caller: Caller) -> list[Permission]:
-        """What the caller may do to something in its tenant, if others agree or after a fresh login."""
+        """Return the permissions that the caller has on any resource, if necessary after an approval or a
+        fresh login.
+        """
         context = self.context_for(caller)
         return [each for each in Permission if each is Permission.OPEN or context.is_possible(each)]
 
     def mentions_workflow(self, tenant: str, workflow_id: str) -> bool:
-        """Does a rule or a grant speak of this workflow, or of those that are sent along?"""
+        """Return whether a rule or grant mentions this workflow, or inline workflows."""
         index, things = self._current_index(), {PolicyResource("Workflow", workflow_id), INLINE_WORKFLOW}
         evaluator = index.evaluator_for(tenant)
         if evaluator is not None and not evaluator.named_resources.isdisjoint(things):
@@ -199,12 +203,12 @@ class Authorizer:
         return evaluator.literals_in(rules) if evaluator is not None else ([], [])
 
     def take_used_grants(self) -> list[GrantKey]:
-        """Grants whose holders have called something here since the last time."""
+        """Return and reset the grants whose holders have made a request to this node."""
         used, self._used = sorted(self._used), set()
         return used
 
     def highest_grantable_role(self, caller: Caller) -> tuple[str, float]:
-        """(role, until when) of the most that the caller may give to others: nobody gives what they do not have."""
+        """Return the highest role that the caller may grant, and until when. Nobody can grant more than they have."""
         if permits(caller, Permission.ACCESS):
             return caller.role, math.inf
         role = self.role_of(caller, TENANT)
@@ -216,17 +220,17 @@ class Authorizer:
             if grant.role == role and not grant.rules
         )
 
-    # ---- agreements -------------------------------------------------------------------------------------------
+    # ---- Four-eyes approvals -------------------------------------------------------------------------------
 
     def approval_requirement(self, tenant: str, rule: str) -> PolicyApprovalRequirement | None:
-        """What a rule asks for. None: it asks for none, or is gone."""
+        """Return the approval that a rule requires, or None if it requires none or no longer exists."""
         if rule == GRANTS_RULE:
             return PolicyApprovalRequirement(1, "role:admin")
         evaluator = self._current_index().evaluator_for(tenant)
         return evaluator.required_approval(rule) if evaluator is not None else None
 
     def waived_by_signers(self, tenant: str) -> list[str]:
-        """The rules that ask for an agreement or not, as a workflow is signed."""
+        """Return the rules that require an approval depending on who has signed the workflow."""
         evaluator = self._current_index().evaluator_for(tenant)
         return (
             [rule for rule in evaluator.signature_policies if evaluator.required_approval(rule)]
@@ -235,15 +239,15 @@ class Authorizer:
         )
 
     def urgent_s(self, tenant: str, rules: Iterable[str]) -> float:
-        """So long somebody may go before what all of these ask for; 0: not at all."""
+        """Return how long all of these rules allow an urgent action to precede its approval, or 0 if they do not."""
         evaluator = self._current_index().evaluator_for(tenant)
         return min(
             (evaluator.urgent_s(rule) if evaluator is not None else 0.0 for rule in rules), default=0.0
         )
 
     def is_one_of(self, caller: Caller, who: str, thing: PolicyResource = TENANT) -> bool:
-        """Is the caller in this group, or does it have this role for the tenant, or for the cluster?"""
-        if not who.startswith("role:"):  # whoever makes tokens chooses their names: none is that of a group
+        """Return whether the caller matches `who`: a group, a login, or a role in the tenant or the cluster."""
+        if not who.startswith("role:"):  # Token names are freely chosen, so they must never match a group.
             return who in caller.groups or (_is_login(who) and who in names_of(caller))
         if thing == CLUSTER and not caller.everywhere:
             return False
@@ -257,18 +261,21 @@ class Authorizer:
         return token if token is not None and token.expires_at > self._cluster_clock.now() else None
 
     def refresh_caller(self, caller: Caller) -> Caller | None:
-        """Somebody who came before, by what is known of them since. None: they are let in no more."""
+        """Return an earlier caller with their current role and groups, or None if they have lost access."""
         if caller.subject.startswith("token:"):
             token = self.token_of(caller.subject)
             return None if token is None or token.suspended else caller
         found = self.logins.with_latest_claims(caller)
         return found if found.role else None
 
-    # ---- where things are looked up ---------------------------------------------------------------------------
+    # ---- Checks of the current caller ----------------------------------------------------------------------
 
     def check(self, thing: PolicyResource = TENANT, *, also: Permission | None = None) -> None:
-        """Raises NotFound for what the caller may not even read, Forbidden, and AgreementNeeded. `also`: what the call
-        does beside that which its route stands for; no rule may forbid it."""
+        """Authorize the current request on a resource.
+
+        Raises Forbidden, AgreementNeeded, or NotFound if the caller may not even read it. `also` is a permission that
+        the request uses in addition to that of its route. For that one, it is enough that no rule forbids it.
+        """
         caller = current_caller()
         if caller is None or not caller.asks:
             return
@@ -279,8 +286,10 @@ class Authorizer:
             raise_denied(caller, also or Permission(caller.asks), thing, verdict)
 
     def check_without_urgent_grants(self, thing: PolicyResource) -> None:
-        """For a change of rules, to which an urgent call before it opens no way: it could bar whoever is to agree.
-        Raises as `check` does."""
+        """Authorize a rule change like `check`, but ignore grants that came from an urgent request.
+
+        Otherwise the caller could lock out the approvers who have yet to review that request.
+        """
         caller = current_caller()
         if caller is None or not caller.asks:
             return
@@ -301,7 +310,7 @@ class Authorizer:
             raise_denied(caller, Permission(caller.asks), thing, verdict)
 
     def check_workflow(self, workflow_id: str, *, also: Permission | None = None) -> None:
-        """The same for a workflow, or an execution of it."""
+        """Authorize the current request on a workflow or one of its executions. Raises like `check`."""
         caller = current_caller()
         if caller is None or not caller.asks:
             return
@@ -323,8 +332,7 @@ class Authorizer:
             raise_denied(caller, Permission.OPERATE, thing, verdict)
 
     def check_sub_workflows(self, caller: Caller, workflow_id: str, compiled: CompiledDefinition) -> None:
-        """Check that the author of a workflow may start its sub-workflows. Raises as `check` does, about the workflow
-        that is written."""
+        """Check that a workflow's author may start its sub-workflows. Raises like `check`, for the parent workflow."""
         own = workflow_of(workflow_id)
         context = self.context_for(replace(caller, parent=own.name))
         for child in child_workflows_of(compiled):
@@ -345,19 +353,24 @@ class Authorizer:
                     raise
 
     def visibility_filter(self) -> Callable[[str], bool] | None:
-        """Which workflows are there for the caller, with their executions; None: all of its tenant. What it gives may
-        be asked in any thread. Raises LoginTooOld, where an empty list would not tell that."""
+        """Return a predicate for the workflows, and so the executions, that the caller can see, or None for all.
+
+        The predicate may be called from any thread. Raises LoginTooOld instead of silently hiding everything.
+        """
         caller = current_caller()
         if caller is None or not caller.asks:
             return None
         context, permission = self.context_for(caller), caller.asks
         if (some := context.verdict(permission, SOME)).max_age_s is not None:
             raise login_too_old_error(caller, some)
-        accepted = ("yes",) if permission in _READS else ("yes", "held")  # a change waits when it is made
+        # A change waits for its approval when it is made.
+        accepted = ("yes",) if permission in _READS else ("yes", "held")
         return lambda id: context.verdict(permission, workflow_of(id)).answer in accepted
 
     def cross_tenant_visibility_filter(self) -> Callable[[str, str], bool] | None:
-        """The same by tenant and workflow, where a caller looks into several: each has its own rules."""
+        """Return a visibility predicate over (tenant, workflow) that applies each tenant's own rules, or
+        None for all.
+        """
         caller = current_caller()
         rights = self._state().rights
         if caller is None or not (caller.asks or (caller.everywhere and (rights.texts or rights.grants))):
@@ -373,7 +386,7 @@ class Authorizer:
         return is_visible
 
     def may(self, permission: Permission, thing: PolicyResource) -> bool:
-        """Something else than what the caller asks for now."""
+        """Return whether the current caller has a permission, which may differ from that of their request."""
         caller = current_caller()
         if caller is None:
             return True
@@ -382,8 +395,10 @@ class Authorizer:
         return self.verdict(caller, permission, thing).answer == "yes"
 
     def may_start(self, workflow_id: str, *, or_wait: bool = False) -> bool:
-        """Is there no rule that forbids whoever asks to start it, or asks for an agreement first? `or_wait`: for such
-        a one it raises AgreementNeeded."""
+        """Return whether no rule forbids the current caller to start the workflow or requires an approval.
+
+        With `or_wait`, a required approval raises AgreementNeeded.
+        """
         caller = current_caller()
         if caller is None or not caller.asks:
             return True
@@ -394,18 +409,18 @@ class Authorizer:
         return not is_barred(verdict)
 
     def may_read(self, thing: PolicyResource) -> bool:
-        """Is it there for the caller at all?"""
+        """Return whether the resource is visible to the current caller at all."""
         return self.may(Permission.READ, thing) or self.may(Permission.WORKFLOWS, thing)
 
 
 def _is_login(who: str) -> bool:
-    """Does this name one kind of login, as `jwt:ann`?"""
+    """Return whether the name has a login prefix, as in `jwt:ann`."""
     return who.partition(":")[0] in LOGIN_KINDS
 
 
 @lru_cache(maxsize=1024)
 def workflow_of(id: str) -> PolicyResource:
-    """The workflow of an execution, by the id that it says."""
+    """Return the access control resource for an execution's workflow id."""
     return (
         PolicyResource("Workflow", id.removesuffix(DRAFT_SUFFIX))
         if id and not id.endswith(INLINE_SUFFIX)

@@ -1,4 +1,4 @@
-"""Marked workflows on the side of the leader: it tells how values are to be sealed, and looks that they were."""
+"""Determines how the values of classified workflows must be encrypted, and verifies that they were."""
 
 from __future__ import annotations
 
@@ -44,11 +44,13 @@ __all__ = [
 ]
 
 fork_origins_max: Final = 64
-"""Executions whose marked values a fork of a fork, and so on, may hold."""
+"""Maximum number of executions whose classified values a chain of forks may hold."""
 
 
 class InboundEncryption(Struct, frozen=True, array_like=True):
-    """How something is sealed that enters a marked execution from outside. `marks`: for the inputs of a fork."""
+    """The keys for encrypting a value that is sent to a classified execution. `classification` is for a
+    fork's inputs.
+    """
 
     lock: KeyScope
     parts: dict[str, Plain]
@@ -58,7 +60,7 @@ class InboundEncryption(Struct, frozen=True, array_like=True):
         return f"Entry({self.lock})"
 
     def encryptor(self, tenant_key: bytes) -> ClassEncryptor | None:
-        """None: it has no class."""
+        """Return the encryptor, or None if the value has no data class."""
         keys = ClassKeys(tenant_key, parts={self.lock.row: self.parts})
         return keys.encryptor(self.lock) if self.lock.classes else None
 
@@ -66,7 +68,9 @@ class InboundEncryption(Struct, frozen=True, array_like=True):
 async def check_classification(
     coordinator: Coordinator, tenant: str, classification: WorkflowClassification
 ) -> None:
-    """Raises RequestInvalid where a workflow with these could not run: without their classes, or a master key."""
+    """Raise RequestInvalid if a data class is unknown or there is no master key, so that the workflow could
+    not run.
+    """
     for name in classes_in(classification):
         if coordinator.state.classes.named(tenant, name) is None:
             raise RequestInvalid(
@@ -87,7 +91,7 @@ async def check_inputs_encrypted(
     classification: WorkflowClassification | None,
     by: WorkflowClassification | None,
 ) -> None:
-    """Raises RequestInvalid unless inputs were sealed `by` the marks that count."""
+    """Raise RequestInvalid unless `by`, the classification used to encrypt the inputs, is the current one."""
     if classification != by:
         if classification is not None:
             await check_classification(coordinator, tenant, classification)
@@ -103,8 +107,11 @@ def _classification_changed() -> RequestInvalid:
 def inbound_encryption_for(
     state: State, x: Execution, plan: ControlPlan, steps: Iterable[str] | None
 ) -> InboundEncryption | None:
-    """For what is sent to these steps: it has their own classes. None: it stands for a result or an input, and has all
-    classes of the execution. Raises Conflict where these are erased."""
+    """Return how to encrypt a value for the execution, or None if the execution is not classified.
+
+    The value gets the data classes of `steps`. If `steps` is None, it replaces a result or an input, and gets all data
+    classes of the execution. Raises Conflict if the keys were erased.
+    """
     if not x.key_rows:
         return None
     id = x.key_rows[0]
@@ -116,7 +123,8 @@ def inbound_encryption_for(
     classes = row.classes
     if steps is not None:
         declared = {name for step in steps for name in (*own.get(step, ()), *row.steps.get(step, ()))}
-        classes = merge_classes(declared.intersection(row.classes))  # what the row lacks is an editor's key
+        # A name that the row lacks is an editor's key.
+        classes = merge_classes(declared.intersection(row.classes))
     parts = {name: state.key_rows.part(id, name) for name in classes}
     return InboundEncryption(
         KeyScope(id, classes),
@@ -128,7 +136,7 @@ def inbound_encryption_for(
 def classes_of_inputs(
     classification: WorkflowClassification, x: Execution, every: DataClasses
 ) -> dict[str, DataClasses]:
-    """Classes of inputs, with those that a parent has given them."""
+    """Return the data classes of each input, including those inherited from a parent execution."""
     inputs = dict(classification.inputs)
     for key, value in (fields_of(x.context) if x.context is not None else None) or ():
         name = text_of_element(key) or ""
@@ -143,7 +151,7 @@ def classes_of_inputs(
 def check_fork_values(
     state: State, origin: Execution, plan: ControlPlan, key: NewDataKey | None, *, has_results: bool
 ) -> None:
-    """Raises Conflict where what is given to a fork would outlast the erasure of whom it is about."""
+    """Raise Conflict if values supplied to a fork would survive the erasure of their data subject."""
     if not origin.key_rows:
         if classification_of(state, origin.tenant, origin.workflow_id, plan) is not None:
             raise Conflict(
@@ -164,7 +172,10 @@ def check_fork_values(
 
 
 def forked_key(state: State, origin: Execution, fork: Execution, key: NewDataKey | None) -> NewDataKey | None:
-    """The row of a fork, which gets those of its origin with any of its values. Raises RequestInvalid, Conflict."""
+    """Return a fork's key row. A fork that inherits any value also inherits the original's key rows.
+
+    Raises RequestInvalid or Conflict.
+    """
     if not origin.key_rows:
         return None
     if key is None:
@@ -183,7 +194,7 @@ def forked_key(state: State, origin: Execution, fork: Execution, key: NewDataKey
 
 
 def with_sources(state: State, tenant: str, key: NewDataKey, sources: Iterable[bytes]) -> NewDataKey:
-    """A new row for copies of values that are under these: it is erased whenever one of them is. Raises Conflict."""
+    """Return a key row for copied values that is erased whenever one of the source rows is. Raises Conflict."""
     subjects, batches = key.subjects, {}
     for id in sources:
         row = state.key_rows.get(id)
@@ -192,7 +203,7 @@ def with_sources(state: State, tenant: str, key: NewDataKey, sources: Iterable[b
         subjects = merge_digests(subjects, row.subjects)
         if row.inner:
             batches[id] = row.follows
-    last = batches.keys() - set(batches.values())  # what follows another goes with that, too
+    last = batches.keys() - set(batches.values())  # A row is also erased with the row that it follows.
     if len(last) > 1:
         raise Conflict(
             "this takes values of several executions whose items are about people: name one of them"
@@ -201,7 +212,7 @@ def with_sources(state: State, tenant: str, key: NewDataKey, sources: Iterable[b
 
 
 def task_keys_for(state: State, x: Execution, attempt: Attempt) -> TaskKeys:
-    """What goes along with a task."""
+    """Return the keys that are sent with the attempt's task."""
     ids = x.key_rows or []
     lent = attached_key_row(attempt.resume) if attempt.resume is not None else None
     rows = {id: state.key_rows.get(id) for id in (ids if lent is None else [*ids, lent])}

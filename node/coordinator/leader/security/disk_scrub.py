@@ -1,4 +1,4 @@
-"""Taking what the state has forgotten off this node's disk: out of the stores, the snapshots and the log."""
+"""Erases deleted data from this node's disk: from the stores, the snapshots and the log."""
 
 from __future__ import annotations
 
@@ -19,11 +19,10 @@ _WAIT_S: Final = 30.0
 
 
 async def scrub(coordinator: Coordinator, *, wait_s: float = _WAIT_S) -> None:
-    """When it returns, nothing that was deleted or replaced in the state, as it is applied here at the call, is in the
-    stores, the snapshots or the log. On any replica, while `serve()` runs. It may be cancelled, and repeated.
+    """Erase from disk everything that this replica's state had deleted or replaced at the time of the call.
 
-    Raises ThaiyyalError when it cannot be done now: the disk is too full, or a reader, a flush or a leader was waited
-    for longer than `wait_s`.
+    This works on any replica while `serve()` runs, and is safe to cancel and repeat. Raises ThaiyyalError if the disk
+    is too full, or if waiting for a reader, a flush or a leader takes longer than `wait_s`.
     """
     replica = coordinator.replica
     async with coordinator._scrubbing:

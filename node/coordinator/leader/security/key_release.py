@@ -1,4 +1,4 @@
-"""Who gets the keys of marked values. The record of it is in the log before they go out."""
+"""Decides who gets the keys of classified values. Each access is committed to the log before the keys are released."""
 
 from __future__ import annotations
 
@@ -39,7 +39,11 @@ _decode_read: Final = msgspec.msgpack.Decoder(ClassifiedDataRead).decode
 
 
 class ReleasedKeys(Struct, frozen=True, array_like=True):
-    """`whys`: for each lock what its mask says beside the classes; None: it opens by `parts`."""
+    """The result of a key request.
+
+    `whys` has one item per lock: None if the keys in `parts` decrypt it, or else the reason that its mask shows next to
+    the data classes.
+    """
 
     whys: list[str | None]
     parts: dict[Plain, dict[str, Plain]]
@@ -51,8 +55,10 @@ class ReleasedKeys(Struct, frozen=True, array_like=True):
 async def release_keys(
     coordinator: Coordinator, tenant: str, locks: Sequence[KeyScope], recorded: Collection[KeyScope]
 ) -> ReleasedKeys:
-    """For the caller; the node itself opens all that has keys. `recorded`: those that need no record. Raises
-    Unavailable where that cannot be written."""
+    """Return the keys that the current caller may use. The node itself gets every key that exists.
+
+    The locks in `recorded` need no new access record. Raises Unavailable if the record cannot be written.
+    """
     caller, rows = current_caller(), coordinator.state.key_rows
     if caller is not None and caller.tenant != tenant:
         caller = replace(caller, tenant=tenant, role=caller.role if caller.everywhere else "")
@@ -90,11 +96,10 @@ def _why_withheld(
         return None
     if row.is_barred and not _may(coordinator, caller, Permission.DATA_HELD, TENANT):
         return "held"
-    if caller.wants_masks or caller.carries:  # the answer to a call that others have agreed to is kept
+    if caller.wants_masks or caller.carries:  # The response to an approved change request is stored.
         return ""
-    if (
-        caller.method == LINK and caller is current_caller()
-    ):  # the workflow has sent it to whom it wants to show this
+    # The workflow chose the recipient of the signed link.
+    if caller.method == LINK and caller is current_caller():
         return None
     if not all(
         _may(coordinator, caller, Permission.DATA_READ, PolicyResource("Class", name))
@@ -108,7 +113,7 @@ def _why_withheld(
 
 
 def first_forbidden_class(coordinator: Coordinator, rows: Collection[bytes]) -> str:
-    """A class of these rows that the caller may not see; "": there is none."""
+    """Return a data class of these key rows that the caller may not read, or ""."""
     caller = current_caller()
     names = merge_classes(
         *[row.classes for id in rows if (row := coordinator.state.key_rows.get(id)) is not None]
@@ -122,7 +127,7 @@ def first_forbidden_class(coordinator: Coordinator, rows: Collection[bytes]) -> 
 
 
 def readable_classes(coordinator: Coordinator, tenant: str) -> DataClasses:
-    """Those of a tenant that the caller may see now."""
+    """Return the tenant's data classes that the caller may read in this request."""
     caller, classes = current_caller(), coordinator.state.classes
     names = sorted({*BUILT_IN_CLASSES, *[name for owner, name in classes if owner == tenant]})
     if caller is None:
@@ -158,7 +163,7 @@ def _owner(coordinator: Coordinator, id: bytes) -> str:
 
 
 async def recorded_reads_of(coordinator: Coordinator, row: bytes, limit: int) -> list[ClassifiedDataRead]:
-    """Of the execution or kept value that a row is of, newest first."""
+    """Return the recorded reads of the execution or stored value that owns the key row, newest first."""
     lines = await coordinator.stores.recorded(
         READ_LOG_PREFIX + _owner(coordinator, row), below=NUMBER_MAX, limit=limit
     )

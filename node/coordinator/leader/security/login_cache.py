@@ -1,7 +1,7 @@
-"""What the leader knows of people who log in at an issuer: what their newest login has said.
+"""Caches the roles and groups from each SSO user's most recent login.
 
-Nobody can ask an issuer about somebody who is not there. So each node tells the leader of the logins that it sees, and
-calls that wait keep what they need of that in their rows.
+An issuer cannot be queried about an absent user. Each node therefore reports the logins that it sees to the leader, and
+pending change requests store the claims that they need in their rows.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from node.authorization.permissions import role_in
 from node.caller import Caller
 
-_KNOWN_MAX: Final = 10_000  # people; who was not seen for the longest time is forgotten
+_KNOWN_MAX: Final = 10_000  # Cached users. The least recently seen one is evicted.
 
 
 class LoginClaims(Struct, frozen=True, array_like=True):
-    """What an issuer has said of somebody at `issued_at`. `roles`: by tenant, `*` for all; there may be none."""
+    """A user's claims as of `issued_at`. `roles` maps a tenant, or `*` for all, to a role, and may be empty."""
 
     subject: str
     roles: dict[str, str]
@@ -28,13 +28,13 @@ class LoginClaims(Struct, frozen=True, array_like=True):
 
 
 class LoginCache:
-    """Of one replica, in its memory."""
+    """One replica's in-memory cache of the latest claims of each user."""
 
     def __init__(self) -> None:
         self._newest: OrderedDict[str, LoginClaims] = OrderedDict()
 
     def record(self, login: LoginClaims) -> None:
-        """An older token, which is good until its end, brings nothing back."""
+        """Store the claims unless newer ones are known, so that an old but valid token cannot restore a role."""
         known = self._newest.get(login.subject)
         if known is None or known.issued_at <= login.issued_at:
             self._newest[login.subject] = login
@@ -43,15 +43,15 @@ class LoginCache:
             self._newest.popitem(last=False)
 
     def get(self, subject: str) -> LoginClaims | None:
-        """None: they have not been seen since this node leads."""
+        """Return the user's claims, or None if this leader has not seen the user."""
         return self._newest.get(subject)
 
     def known(self) -> list[LoginClaims]:
-        """Of all who have been seen since this node leads."""
+        """Return the claims of all users that this leader has seen."""
         return list(self._newest.values())
 
     def with_latest_claims(self, caller: Caller) -> Caller:
-        """Somebody who came before, with the role and the groups that they are known to have since."""
+        """Return an earlier caller with the role and groups of their most recent known login."""
         login = self._newest.get(caller.subject)
         if login is None or login.issued_at < caller.issued_at:
             return caller

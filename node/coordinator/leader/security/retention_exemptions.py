@@ -1,4 +1,4 @@
-"""Which executions are held, for whoever keeps something by their ids outside of `history.db`."""
+"""Finds executions under legal hold, for code that stores data about executions outside `history.db`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ if TYPE_CHECKING:
 
 
 async def retention_exempt_among(coordinator: Coordinator, ids: Sequence[str]) -> set[str]:
-    """Those of a few executions that are held, or may be: their workflow is in history that is still to be copied."""
+    """Return those of a few executions that are, or may be, under legal hold.
+
+    An execution may be under legal hold if its workflow is unknown because the history is still being copied.
+    """
     stores = coordinator.stores
     is_whole = stores.is_complete
     workflows = {}

@@ -1,5 +1,7 @@
-"""Who starts a registered workflow: steps of others, and rows such as schedules. Whom another version would break, and
-which versions are still needed."""
+"""Finds the callers of a registered workflow: steps of other workflows, and table rows such as schedules.
+
+The registry uses this to learn which callers a new version would break, and which versions are still needed.
+"""
 
 from __future__ import annotations
 
@@ -28,11 +30,11 @@ if TYPE_CHECKING:
 
 
 callers_named_max: Final = 100
-"""Broken callers that one answer names; the rest is counted."""
+"""Maximum number of broken callers that a response lists. The rest are only counted."""
 
 
 class WorkflowCaller(NamedTuple):
-    """`who`: as people call it. `workflow_id`: its own, "" for a row."""
+    """One caller of a workflow. `who` is its display name, and `workflow_id` is its own workflow, or "" for a row."""
 
     who: str
     workflow_id: str
@@ -42,7 +44,7 @@ class WorkflowCaller(NamedTuple):
 async def assess_compatibility(
     leader: Coordinator, tenant: str, workflow_id: str, label: str, *, before: bytes, after: bytes
 ) -> Compatibility:
-    """What it means to those who start a workflow by this label, that it gets one payload in the place of another."""
+    """Return how the callers of a label are affected if its definition changes from `before` to `after`."""
     changes = await leader._definitions.offload(
         len(before) + len(after),
         lambda: input_changes(parse_definition_json(before), parse_definition_json(after)),
@@ -63,7 +65,7 @@ def visible_compatibility(
     required: tuple[str, ...] = (),
     gone: tuple[str, ...] = (),
 ) -> Compatibility:
-    """Workflows that are not there for whoever asks are only counted."""
+    """Build the compatibility report. Workflows that the user may not read are counted but not named."""
     visible = [
         each
         for each in broken
@@ -94,13 +96,13 @@ def check_no_broken_callers(found: Compatibility) -> None:
 
 
 async def callers_of(leader: Coordinator, tenant: str, workflow_id: str, label: str) -> list[WorkflowCaller]:
-    """Those that start it by this label: rows, and the versions that some label points to."""
+    """Return the rows and labelled versions that start the workflow by this label."""
     found = await _all_callers(leader, tenant, workflow_id)
     return [each for each in found if (each.call.pin or LIVE) == label]
 
 
 async def is_called(leader: Coordinator, tenant: str, workflow_id: str) -> bool:
-    """Does a step of a version that some label points to start it, by whichever name?"""
+    """Return whether a step of any labelled version starts the workflow, by any label or version number."""
     return any(each.workflow_id for each in await _all_callers(leader, tenant, workflow_id))
 
 
@@ -123,7 +125,7 @@ async def _all_callers(leader: Coordinator, tenant: str, workflow_id: str) -> li
 
 
 async def versions_in_use(leader: Coordinator, tenant: str, workflow_id: str) -> set[int]:
-    """Those that an execution has, and those that a row, a version or a live execution starts by their number."""
+    """Return the versions that are running, or that a row, a version or a live execution starts by number."""
     state = leader.state
     calls = [each.call for each in _row_callers(state, tenant, workflow_id)]
     used, plans = set(), set()
@@ -144,8 +146,10 @@ async def versions_in_use(leader: Coordinator, tenant: str, workflow_id: str) ->
 async def callers_by_number(
     leader: Coordinator, removed: Mapping[str, Collection[int]]
 ) -> list[tuple[str, WorkflowCaller]]:
-    """With their tenants: the rows, live executions and other versions that start one of these versions, which are
-    given by the keys of their workflows."""
+    """Return the rows, live executions and other versions that start a version in `removed`, with their tenants.
+
+    `removed` maps workflow keys to version numbers.
+    """
     state, tenants = leader.state, {name_of(key)[0] for key in removed}
     plans: dict[tuple[str, bytes], tuple[str, str]] = {}
     async for x in scan_in_chunks(state.executions.values()):
@@ -174,7 +178,7 @@ async def callers_by_number(
 
 
 async def live_executions_of(state: State, tenant: str, workflow_id: str) -> list[Execution]:
-    """Live executions of its versions, oldest first."""
+    """Return the live executions of the workflow's registered versions, oldest first."""
     return [
         x
         async for x in scan_in_chunks(state.executions.values())
@@ -190,7 +194,7 @@ def _row_callers(state: State, tenant: str, workflow_id: str) -> list[WorkflowCa
 async def _calls(
     leader: Coordinator, definition: StoredDefinition, workflow_id: str
 ) -> list[SubWorkflowCall]:
-    """Of this workflow; "": of any."""
+    """Return the definition's calls to the workflow, or all of its calls if `workflow_id` is ""."""
     payload = definition.payload
     if "sub_workflow" not in definition.plan.step_types or workflow_id.encode() not in payload:
         return []

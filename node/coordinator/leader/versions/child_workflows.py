@@ -1,4 +1,4 @@
-"""Which workflows the steps of a definition start. Pure."""
+"""Finds the workflows that a definition's `sub_workflow` steps start."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ _SUB_WORKFLOW: Final = "sub_workflow"
 
 
 class ChildWorkflow(NamedTuple):
-    """What a `sub_workflow` step starts. `name` None: it is computed, and `begins` so."""
+    """The workflow that a `sub_workflow` step starts. If `name` is None, it is computed and starts with `prefix`."""
 
     step: str
     name: str | None
     prefix: str = ""
 
     def may_be(self, name: str) -> bool:
-        """Could a computed name be this one?"""
+        """Return whether the computed name could evaluate to `name`."""
         return name.startswith(self.prefix)
 
 
@@ -34,7 +34,9 @@ class _Payload(msgspec.Struct):
 
 
 def child_workflows_of(compiled: CompiledDefinition) -> list[ChildWorkflow]:
-    """A step of which it cannot be told may start any."""
+    """Return the target of each `sub_workflow` step. A step whose target cannot be determined may start any
+    workflow.
+    """
     plan = compiled.control
     if _SUB_WORKFLOW not in plan.step_types:
         return []
@@ -51,5 +53,5 @@ def child_workflows_of(compiled: CompiledDefinition) -> list[ChildWorkflow]:
 def _child(step: str, name: object) -> ChildWorkflow:
     if not isinstance(name, str):
         return ChildWorkflow(step, None)
-    id = static_workflow_id(name)  # a rule about a workflow holds for all its versions and labels
+    id = static_workflow_id(name)  # A rule about a workflow applies to all of its versions and labels.
     return ChildWorkflow(step, None, name.partition("{{")[0]) if id is None else ChildWorkflow(step, id)

@@ -1,4 +1,4 @@
-"""A call that moves a label, on the side of the leader. Rights are judged here: a rule may ask for signers."""
+"""Validates and proposes label moves. They are authorized here, because a rule may depend on the version's signers."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 
 class LabelMoveRequest(Struct, frozen=True, array_like=True):
-    """What every move of a label says. `seen_at` None: wherever it is when the leader is asked."""
+    """The fields that all label moves share. If `seen_at` is None, the label may currently point to any version."""
 
     workflow_id: str
     label: str
@@ -47,11 +47,14 @@ class LabelMoveRequest(Struct, frozen=True, array_like=True):
 
 
 class LabelMove:
-    """One call that moves a label. Whoever may not is refused at once; others are asked to agree last, when nothing
-    else stands in its way."""
+    """One request to move a label.
+
+    An unauthorized caller is rejected at once. A four-eyes approval is requested last, after all other checks have
+    passed.
+    """
 
     def __init__(self, leader: Coordinator, request: LabelMoveRequest, key: str, *, to: int | str) -> None:
-        """`to`: the version that gets more starts by it; 0: none."""
+        """Authorize the request. `to` is the version that will get more starts, or 0 if there is none."""
         self._leader, self._request, self._id = leader, request, request.workflow_id
         row, caller = key_of(own_tenant(), self._id), current_caller()
         found = resolve(leader.state.workflows.get(row), self._id, to, SHARE_SCALE)
@@ -68,7 +71,7 @@ class LabelMove:
         self.head = row, request.label, seen_at, MoveAuthor(leader.caller_names("")[0], request.reason, key)
 
     def should_propose(self, command: LabelCommand) -> bool:
-        """False: it is a repetition. Raises what `apply` would refuse it with."""
+        """Return False for a repeated request. Raises the error with which `apply` would reject the command."""
         if self.workflow.has_applied_call(command.mover.key):
             return False
         try:
@@ -78,7 +81,9 @@ class LabelMove:
         return True
 
     async def compatibility(self, command: LabelCommand, *, force: bool) -> Compatibility:
-        """Without `force` it raises RequestInvalid where callers break."""
+        """Return the effect on the label's callers. Raises RequestInvalid if any would break, unless
+        `force` is set.
+        """
         leader, id, label = self._leader, self._id, self._request.label
         if not command.seen_at:
             return Compatibility()
@@ -98,7 +103,7 @@ class LabelMove:
     async def prepare_release(
         self, command: BeginRelease, *, force: bool
     ) -> tuple[OutcomeTally, Compatibility]:
-        """What a release has to pass, and then the `earlier` of its command. Raises Conflict, RequestInvalid."""
+        """Validate a release, and return its baseline and compatibility. Raises Conflict or RequestInvalid."""
         leader, old = self._leader, self.workflow.find_version(command.seen_at)
         check_nodes_available(leader.state, f"{command.id}@{self.to}", self.workflow[self.to].plan)
         if not force and len(command.terms.shares) > 1:
@@ -108,14 +113,17 @@ class LabelMove:
         return OutcomeTally() if old is None else await read_baseline(leader, command.workflow, old), found
 
     async def propose(self, command: LabelCommand) -> None:
-        """Raises AgreementNeeded, and what a proposal does."""
+        """Propose the move. Raises AgreementNeeded, or any error of a proposal."""
         with acting_as(self._caller):
             self._leader.authorizer.check_workflow(self._id)
         self.workflow = await self._leader.propose(command, size=len(encode(command)))
 
 
 def _check_subjects(leader: Coordinator, command: BeginRelease, workflow: StoredWorkflow) -> None:
-    """Inputs are sealed by the marks of both versions, so a new subject is asked of every start. Raises Conflict."""
+    """Raise Conflict if the new version adds a `subject`.
+
+    Inputs are encrypted according to the classification of both versions, so every start would have to supply it.
+    """
     old, new = [
         classification_of(
             leader.state, own_tenant(), command.id, leader.state.definitions[workflow[number].plan].plan
@@ -130,7 +138,7 @@ def _check_subjects(leader: Coordinator, command: BeginRelease, workflow: Stored
 
 
 async def _check_key(leader: Coordinator, command: BeginRelease) -> None:
-    """A mistyped key would give the new version no start. Raises Conflict."""
+    """Raise Conflict if the routing key is not a declared input. A typo would give the new version no starts."""
     if not command.terms.by_key:
         return
     payloads = [version_payload(leader, command.id, number) for number in (command.seen_at, command.version)]
@@ -147,6 +155,6 @@ async def _check_key(leader: Coordinator, command: BeginRelease) -> None:
 
 
 def version_payload(leader: Coordinator, workflow_id: str, pin: VersionPin) -> bytes:
-    """Of the caller's tenant. Raises NotFound."""
+    """Return the payload of a workflow version in the caller's tenant. Raises NotFound."""
     version = displayed_version(find_registered(leader.state, own_tenant(), workflow_id), workflow_id, pin)
     return leader.state.definitions[version.plan].payload

@@ -1,4 +1,4 @@
-"""The node labels that versions ask for: whether one can be released, and when the last old node may go."""
+"""Finds the node labels that versions require, to tell if one can be released and when old nodes can be removed."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 
 
 class RequiredNodeLabels(Struct, frozen=True, array_like=True):
-    """Node labels, and who needs them. `starts`: a label points to one of these versions."""
+    """A set of node labels and the versions that need it. `starts` is true if a version label points to one
+    of them.
+    """
 
     labels: dict[str, str]
     versions: list[int]
@@ -32,14 +34,14 @@ class RequiredNodeLabels(Struct, frozen=True, array_like=True):
 
 
 class WorkflowNodeUsage(Struct, frozen=True, array_like=True):
-    """`executions`: live ones by version."""
+    """A workflow's live executions by version, and the node labels that its versions need."""
 
     executions: dict[int, int]
     needed: list[RequiredNodeLabels]
 
 
 async def node_usage_of(leader: Coordinator, tenant: str, workflow_id: str) -> WorkflowNodeUsage:
-    """Raises NotFound."""
+    """Return the versions and node labels that a workflow currently uses. Raises NotFound."""
     state, workflow = leader.state, find_registered(leader.state, tenant, workflow_id)
     plans: Counter[tuple[int, bytes]] = Counter()
     async for x in scan_in_chunks(await live_executions_of(state, tenant, workflow_id)):
@@ -62,7 +64,7 @@ async def node_usage_of(leader: Coordinator, tenant: str, workflow_id: str) -> W
 
 
 def check_nodes_available(state: State, name: str, plan: bytes) -> None:
-    """Raises Conflict where a step would wait for a node."""
+    """Raise Conflict if a step requires labels that no available node has."""
     for labels in sorted(_required_labels(state, plan)):
         if not _count_nodes_with(state, labels):
             where, options = describe_placement(dict(labels))[:500], format_start_options(dict(labels))[:500]

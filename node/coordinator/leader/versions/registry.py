@@ -1,4 +1,4 @@
-"""Registered workflows and their versions, on the side of the leader."""
+"""Registers, reads and deletes workflows and their versions."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ from thaiyyal.api.workflows.names import LIVE, VersionPin
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-_PACKAGES_MAX = 200  # a cluster has no more packages
+_PACKAGES_MAX = 200  # The most packages that a cluster can have.
 
 
 async def register_workflow(
@@ -70,8 +70,11 @@ async def register_workflow(
     options: RegistrationOptions | None = None,
     key: str = "",
 ) -> WorkflowView:
-    """The same meaning gives the same version. `signers`: whose signatures of id and payload the leader has checked;
-    what a caller says of that counts for nothing."""
+    """Register a workflow. An equivalent definition does not create a new version.
+
+    `signers` are those whose signatures over the id and payload the leader has verified. Signers that the caller merely
+    claims are ignored.
+    """
     caller = current_caller()
     with acting_as(caller and replace(caller, signers=signers)):
         coordinator.authorizer.check_workflow(workflow_id)
@@ -108,7 +111,7 @@ async def register_workflow(
     if why := command.conflict_reason(coordinator.state.workflows.get(row)):
         raise Conflict(why)
     found = await _compatibility_with_live(coordinator, command, compiled, options)
-    if coordinator.cluster_level() < 6:  # other replicas would not read the fields
+    if coordinator.cluster_level() < 6:  # Older replicas cannot read these fields.
         command = replace(command, if_version=None, if_hash=None)
     first = definition_to_put(coordinator, compiled)
     size = 0 if first is None else len(first.payload) + len(first.control)
@@ -118,16 +121,16 @@ async def register_workflow(
         )
     except ThaiyyalError:
         for pin in compiled.control.packages:
-            if pin not in coordinator.state.packages:  # it was removed meanwhile
+            if pin not in coordinator.state.packages:  # It was removed in the meantime.
                 raise Conflict(missing_package_message(pin)) from None
         raise
-    workflow = coordinator.state.workflows.get(row) or StoredWorkflow(
-        [version], {}
-    )  # it may be deleted in the same entry
+    # The same log entry may have deleted it.
+    workflow = coordinator.state.workflows.get(row) or StoredWorkflow([version], {})
     view = _view(coordinator.state, workflow_id, workflow, version, payload=True)
     if len(workflow.versions) > versions_max and details is not None:
         await _drop_oldest(coordinator, row, workflow, version)
-    stored = coordinator.state.definitions.get(compiled.plan)  # it has the effects that other nodes declare
+    # Includes the effects that other nodes declare.
+    stored = coordinator.state.definitions.get(compiled.plan)
     capacities = member_resources_of(coordinator.state.membership.members.values())
     warnings = [
         text for _, _, text in find_oversized_steps(stored.plan if stored else compiled.control, capacities)
@@ -153,7 +156,10 @@ def _type_warnings(compiled: CompiledDefinition) -> list[str]:
 
 
 def _required_packages(compiled: CompiledDefinition) -> list[str]:
-    """Packages that it names, and that unknown steps are called after. Level 1 would take it, and never run."""
+    """Return the pinned packages whose names match unknown step types.
+
+    Language version 1 would accept a workflow without them, but it could never run.
+    """
     assert compiled.full_plan is not None, "the language's compiler gives it"
     definition = compiled.full_plan().definition
     unknown = {step.type for step in definition.steps if "." in step.type and not definition.type_of(step)}
@@ -190,7 +196,7 @@ async def _compatibility_with_live(
     compiled: CompiledDefinition,
     options: RegistrationOptions,
 ) -> Compatibility:
-    """Raises RequestInvalid where `live` would move, callers break, and that is to be checked."""
+    """Compare the definition with `live`. With `check_callers`, raise RequestInvalid if moving `live` breaks any."""
     workflow = coordinator.state.workflows.get(command.workflow_id)
     known = command.matching_version(workflow)
     if workflow is None or LIVE not in workflow.effective_labels or known is workflow.current:
@@ -214,10 +220,11 @@ async def _drop_oldest(
     )
     free = [each.version for each in workflow.versions if each.version not in needed]
     if dropped := free[: max(len(workflow.versions) - versions_max, 0)]:
+        # The registration has succeeded, and the next one retries this.
         with (
             acting_as(None),
             suppress(ThaiyyalError),
-        ):  # it is registered all the same, and the next one tries again
+        ):
             await coordinator.propose(c.DropVersions(row, dropped), size=9 * len(dropped))
 
 
@@ -252,7 +259,7 @@ def _view(
 
 
 def _check_class_count(state: State, workflow_id: str, plan: bytes, own: WorkflowClassification) -> None:
-    """Of a new version; one that is there may be registered again."""
+    """Raise RequestInvalid if a new version has too many data classes. An existing version is exempt."""
     workflow = state.workflows.get(key_of(own_tenant(), workflow_id))
     if workflow is not None and any(each.plan == plan for each in workflow.versions):
         return
@@ -266,7 +273,7 @@ def _check_class_count(state: State, workflow_id: str, plan: bytes, own: Workflo
 
 
 def check_feature_levels(coordinator: Coordinator, compiled: CompiledDefinition) -> None:
-    """Raises Conflict, Unavailable for what a member of an earlier release would not load, or would get wrong."""
+    """Raise Conflict or Unavailable if a member on an older release would reject or misread the definition."""
     for need in compiled.needs:
         _check_feature_level(coordinator, need)
 
@@ -281,8 +288,10 @@ def _check_feature_level(coordinator: Coordinator, need: FeatureRequirement) -> 
 def check_declared_classification(
     coordinator: Coordinator, tenant: str, workflow_id: str, compiled: CompiledDefinition
 ) -> None:
-    """Raises RequestInvalid for wrong marks; Conflict, Unavailable for a subject that could not count yet. A version of
-    this workflow from before the marks passes."""
+    """Validate the definition's classification tags, unless it is a version that predates classification.
+
+    Raises RequestInvalid for invalid tags, and Conflict or Unavailable if the cluster does not support `subject` yet.
+    """
     written, state = compiled.written, coordinator.state
     if not (written.problems or written.subjects or written.item_subjects):
         return
@@ -299,7 +308,7 @@ def check_declared_classification(
 
 
 def _without_stored_facts(state: State, workflow_id: str, compiled: CompiledDefinition) -> CompiledDefinition:
-    """A version that an earlier release has taken, with `facts` that are wrong, may be registered again."""
+    """Ignore invalid `facts` in a version that an older release accepted, so that it can be registered again."""
     workflow = state.workflows.get(key_of(own_tenant(), workflow_id))
     if (
         workflow is None
@@ -312,15 +321,17 @@ def _without_stored_facts(state: State, workflow_id: str, compiled: CompiledDefi
 
 
 def may_read_all(coordinator: Coordinator, caller: Caller) -> bool:
-    """The executions of every workflow of their tenant?"""
+    """Return whether the caller may read the executions of every workflow in their tenant."""
     authorization = coordinator.authorizer.context_for(caller)
     things = (*authorization.workflows(Permission.READ), INLINE_WORKFLOW)
     return all(authorization.verdict(Permission.READ, thing).answer == "yes" for thing in things)
 
 
 def check_analytics_access(coordinator: Coordinator, caller: Caller, compiled: CompiledDefinition) -> None:
-    """Whoever writes an `analytics` step may read what it does: the executions of every workflow. Raises Forbidden,
-    which does not name one that is hidden."""
+    """Raise Forbidden if the definition has an `analytics` step and its author may not read all executions.
+
+    The error does not name any hidden workflow.
+    """
     need = next((each for each in compiled.needs if each.what == HAS_ANALYTICS_STEP), None)
     if need is None:
         return
@@ -334,7 +345,10 @@ def check_analytics_access(coordinator: Coordinator, caller: Caller, compiled: C
 def definition_to_put(
     coordinator: Coordinator, compiled: CompiledDefinition, *, anyway: bool = False
 ) -> c.PutDefinition | None:
-    """None: the state has it, with its marks. It has nothing that older replicas would drop."""
+    """Return the command that stores the definition, or None if the state has it with its classification.
+
+    The command omits fields that older replicas would drop.
+    """
     state, classification = coordinator.state, compiled.control.marks
     is_stored = not anyway and coordinator._leader.has_definition(compiled.plan)
     if is_stored and (
@@ -353,8 +367,11 @@ def definition_to_put(
 def get_workflow(
     coordinator: Coordinator, workflow_id: str, version: VersionPin = None, *, or_lower: bool = False
 ) -> WorkflowView:
-    """`version` None: the current one; a label in a release: its old one. `or_lower`: in the place of a number that is
-    gone, the next below. Raises NotFound."""
+    """Return a version of a workflow, by default the current one. Raises NotFound.
+
+    A label with a running release resolves to its old version. With `or_lower`, a deleted version number resolves to
+    the next lower one.
+    """
     coordinator.authorizer.check_workflow(workflow_id)
     workflow = find_registered(coordinator.state, own_tenant(), workflow_id)
     if or_lower and isinstance(version, int):
@@ -371,7 +388,7 @@ def get_workflow(
 
 
 def find_registered(state: State, tenant: str, workflow_id: str) -> StoredWorkflow:
-    """Raises NotFound."""
+    """Return a registered workflow. Raises NotFound."""
     workflow = state.workflows.get(key_of(tenant, workflow_id))
     if workflow is None:
         raise NotFound(f"no workflow {workflow_id!r} is registered")
@@ -379,7 +396,7 @@ def find_registered(state: State, tenant: str, workflow_id: str) -> StoredWorkfl
 
 
 def displayed_version(workflow: StoredWorkflow, workflow_id: str, pin: VersionPin) -> StoredVersion:
-    """What somebody means who looks at this name. Raises NotFound."""
+    """Return the version that a read of this label or number shows. Raises NotFound."""
     return workflow.current if pin is None else _resolve_version(workflow, workflow_id, pin, SHARE_SCALE)
 
 
@@ -393,7 +410,7 @@ def _resolve_version(workflow: StoredWorkflow, workflow_id: str, pin: VersionPin
 def list_workflows(
     coordinator: Coordinator, *, limit: int = 100, cursor: str | None = None
 ) -> tuple[list[WorkflowView], str | None]:
-    """The current version of each, by id, and where to go on."""
+    """Return a page of workflows at their current version, sorted by id, and the next cursor."""
     state = coordinator.replica.state
     limit = max(1, min(limit, coordinator.settings.list_limit_max))
     own = own_tenant()
@@ -411,7 +428,7 @@ def list_workflows(
 
 
 async def delete_workflow(coordinator: Coordinator, workflow_id: str) -> None:
-    """Executions of it go on. Raises NotFound."""
+    """Delete a workflow. Its executions continue to run. Raises NotFound."""
     coordinator.authorizer.check_workflow(workflow_id)
     await coordinator.propose(c.DeleteWorkflow(key_of(own_tenant(), workflow_id)))
 
@@ -419,7 +436,10 @@ async def delete_workflow(coordinator: Coordinator, workflow_id: str) -> None:
 def version_for_start(
     coordinator: Coordinator, tenant: str, workflow_id: str, version: VersionPin
 ) -> StoredVersion:
-    """What a start by this name gets; during a release the old version, while that gets any. Raises NotFound."""
+    """Return the version that a start would run. Raises NotFound.
+
+    During a release, this is the old version for as long as that gets any starts.
+    """
     return _resolve_version(
         find_registered(coordinator.state, tenant, workflow_id), workflow_id, version, SHARE_SCALE - 1
     )
@@ -428,7 +448,7 @@ def version_for_start(
 async def check_inputs(
     coordinator: Coordinator, tenant: str, workflow_id: str, number: VersionPin, inputs: bytes | None
 ) -> None:
-    """Raises what a start with these inputs would, on either side of a release: NotFound, RequestInvalid."""
+    """Raise NotFound or RequestInvalid if a start with these inputs would, on either version of a release."""
     sides = find_registered(coordinator.state, tenant, workflow_id).versions_for(number)
     for side in sides or [version_for_start(coordinator, tenant, workflow_id, number)]:
         compiled = await compiled_version(coordinator, side)
@@ -437,6 +457,6 @@ async def check_inputs(
 
 
 async def compiled_version(coordinator: Coordinator, version: StoredVersion) -> CompiledDefinition:
-    """As a start needs it."""
+    """Return the version's compiled definition."""
     payload = coordinator.replica.state.definitions[version.plan].payload
     return await coordinator._definitions.compiled(payload, version.plan)

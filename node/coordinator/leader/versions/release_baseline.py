@@ -1,4 +1,7 @@
-"""What the old version has done before a release: one that moves all starts at once compares with that."""
+"""Computes the baseline of a release: how the old version performed before the release started.
+
+A release that moves all starts at once compares the new version with this baseline.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 baseline_executions_max: Final = 1000
-"""The newest of the old version that a release begins with."""
+"""The number of the old version's most recent executions that form the baseline."""
 _WRITTEN_WITHIN_S: Final = 10.0
 _BYTES_READ: Final = 32 * 1024 * 1024
 _DEAD_LETTER: Final = "dead_letter"
@@ -81,7 +84,7 @@ def baseline_outcome(state: State, x: Execution, version: int, now: float) -> Ba
 
 
 def tally_of(executions: Sequence[BaselineOutcome]) -> OutcomeTally:
-    """As a release would have counted them."""
+    """Count the outcomes the way a release would have counted them."""
     tally = OutcomeTally()
     for each in executions:
         if each.status == "completed" and each.active_s is not None:

@@ -1,4 +1,6 @@
-"""What the leader knows of the Python steps of other nodes, for node/coordinator/other_code.py."""
+"""Supplies node/coordinator/remote_step_types.py with the Python steps that other nodes have reported to
+the leader.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,10 @@ if TYPE_CHECKING:
 
 
 def fit_to_target_nodes(coordinator: Coordinator, compiled: CompiledDefinition) -> CompiledDefinition:
-    """As it goes into the log. Raises RequestInvalid; Unavailable while its nodes have not reported to a new leader."""
+    """Return the definition as it is logged, adapted to the Python steps of the nodes that have its labels.
+
+    Raises RequestInvalid, or Unavailable while one of those nodes has not reported to a new leader.
+    """
     if not compiled.python_steps:
         return compiled
     if (known := coordinator.state.definitions.get(compiled.plan)) is not None:

@@ -1,4 +1,4 @@
-"""Breakpoints at the leader: they go along with the tasks that have their steps, and runners tell of their problems."""
+"""Attaches breakpoints to tasks, and records the errors that runners report for their conditions."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from node.language.messages import SegmentResult, Task, TaskBreakpoint, TaskBrea
 from node.worker.runtime.usage import full_size
 
 condition_inputs_bytes_max: Final = 8 * 1024 * 1024
-"""Of the results that go along with a task for conditions alone; above, these have none of them."""
+"""Maximum size of the results that are sent with a task only for breakpoint conditions. Above it, none are sent."""
 _PROBLEM_CHARS_MAX: Final = 500
 
 
 def with_breakpoints(task: Task, ready: ReadyAttempt, state: State, now: float) -> Task:
-    """With those that could hold it, and with what their conditions read and its steps do not."""
+    """Return the task with the breakpoints that could pause it, and the extra values that their conditions read."""
     x, program, rows = ready.execution, ready.program, state.breakpoints
     found = rows.of_workflow(x.tenant, x.workflow_id)
     if not found:
@@ -55,7 +55,7 @@ def with_breakpoints(task: Task, ready: ReadyAttempt, state: State, now: float) 
 
 
 def _may_be_restricted(state: State, x: Execution) -> bool:
-    """What is kept only for a hold opens for no condition."""
+    """Return whether the data may be retained only for a legal hold. Such data is never decrypted for a condition."""
     if not x.key_rows:
         return False
     is_under_legal_hold = bool(state.holds) and (
@@ -65,19 +65,19 @@ def _may_be_restricted(state: State, x: Execution) -> bool:
 
 
 class BreakpointProblems:
-    """Each breakpoint gets one entry in the log, however many tasks tell of its condition."""
+    """Proposes one log entry per failing breakpoint condition, however many tasks report it."""
 
     def __init__(self) -> None:
-        self._proposed: set[tuple[str, str, float]] = set()  # on their way: tenant, id, and when it was made
+        self._proposed: set[tuple[str, str, float]] = set()  # (tenant, breakpoint id, creation time)
 
     def clear(self) -> None:
-        """Another office: what was on its way may be lost."""
+        """Forget the pending proposals, which a leadership change may have lost."""
         self._proposed.clear()
 
     def commands_for(
         self, state: State, execution_id: str, result: SegmentResult
     ) -> Iterator[c.RecordBreakpointProblem]:
-        """What is to be proposed."""
+        """Yield a command for each problem in the result that is not recorded or proposed yet."""
         x = state.executions.get(execution_id)
         if x is None:
             return

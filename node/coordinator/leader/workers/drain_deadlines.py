@@ -1,14 +1,15 @@
-"""Nodes that will be gone at a known time (`drain --within`, a stop): what of their work goes to others, and when.
+"""Moves work off nodes that will leave at a known time, because of `drain --within` or a shutdown.
 
-    not begun                           given back, writes too: the same attempt, handed out anew
-    pure or read, will end in time      stays; at the last call it goes in any case
-    pure or read, will not              lost as `handed_over`, which counts against no limit; then the node is told
-    pure or read, nobody else takes it  stays as long as the node does, and is `handed_over` when that is gone
-    a write that has begun              stays, whatever happens
+    not started, writes included       recalled, and dispatched again as the same attempt
+    pure or read, will end in time     stays, but is handed over at `HANDOVER_MARGIN_S` before the deadline
+    pure or read, will end too late    lost as `handed_over`, which uses no retry; the node is then notified
+    pure or read, no other worker      stays until the node has left, and is then `handed_over`
+    a write that has started           always stays
 
-The loss is committed before another node gets the next attempt, so a late result of the first is fenced. Nothing here
-is durable: a new leader has the time from the state or from the node's report, and how long a step takes from
-the record (expected.py).
+The loss is committed before another node gets the next attempt, so a late result of the first attempt is fenced.
+
+Nothing here is durable. A new leader gets the deadline from the state or from the node's report, and step durations
+from the history (see node/coordinator/leader/reads/eta.py).
 """
 
 from __future__ import annotations
@@ -34,11 +35,11 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 HANDOVER_MARGIN_S: Final = 1.0
-"""Before the node is gone: room for a look, a commit, and the way of the notice itself."""
+"""The time that is needed before a node leaves for one check, one commit and the delivery of the notice."""
 RECALL_TIMEOUT_S: Final = 0.15
-"""What has not come back so long after it was asked for has begun."""
+"""A recalled task that has not come back within this time is assumed to have started."""
 RECALL_REPEAT_S: Final = 1.0
-"""Words get lost with a link."""
+"""The interval for repeating a recall, because a broken peer connection loses messages."""
 _TOO_LONG: Final = "its node leaves before the step would end; another one runs it, and no retry is used up"
 _GONE: Final = "its node has left, as announced; the step runs again, and no retry is used up"
 
@@ -46,26 +47,29 @@ NotifyWorker = Callable[[str, list[AttemptKey]], None]
 
 
 def ends_in_time(*, usual_s: float | None, ran_s: float, left_s: float) -> bool:
-    """Is a task likely to end before the last call of a node that has `left_s`?
+    """Return whether a task is likely to end before the handover margin of a node that leaves in `left_s`.
 
-    One that has outlasted what is usual, or of which nothing is known, is expected to take as long again.
+    A task that has overrun its usual duration is expected to need the overrun once more. An unknown duration counts as
+    zero.
     """
     return abs((usual_s or 0.0) - ran_s) < left_s - HANDOVER_MARGIN_S
 
 
 @dataclass(slots=True)
 class _Recall:
-    """What one node was asked to give back."""
+    """Records when one node was requested to return its tasks."""
 
     last_at: float = float("-inf")
     first_at: dict[AttemptKey, float] = field(default_factory=dict)
 
 
 class DrainDeadlines:
-    """Of one leader. Times are those of the event loop, as in `Worker.handed`."""
+    """Recalls and hands over the tasks of leaving workers. All times are event loop times, as in
+    `Worker.dispatched`.
+    """
 
     def __init__(self, leader: Leader, *, give_back: NotifyWorker, give_up: NotifyWorker) -> None:
-        """The two tell a worker so: see node/worker/parting.py."""
+        """Store the callbacks that make a worker return or abandon tasks (see node/worker/scheduling/handover.py)."""
         self._leader = leader
         self._scheduler = leader.scheduler
         self._give_back = give_back
@@ -74,11 +78,14 @@ class DrainDeadlines:
         self.handed_over_total = 0
 
     def forget(self, worker_id: str) -> None:
-        """It stays after all, or is none of this leader's any more."""
+        """Forget a worker that is no longer leaving, or is no longer attached to this leader."""
         self._recalls.pop(worker_id, None)
 
     def review_tasks(self, worker: Worker, left_s: float, now: float) -> None:
-        """Called often, as a task may turn out slower, and somebody may come who can take it."""
+        """Recall the worker's tasks, and hand over those that will not end in time.
+
+        This is called repeatedly, because a task may turn out to be slow, or a worker that can run it may join.
+        """
         movable = {
             key: ready
             for key, ready in worker.running.items()
@@ -106,7 +113,7 @@ class DrainDeadlines:
             receipt.settle()
 
     def take_outcomes(self, worker: Worker, outcomes: Iterable[TaskOutcome], receipt: CommitReceipt) -> None:
-        """Before they are reported: what comes back from a node that leaves is no failure of anybody's."""
+        """Handle a leaving worker's lost tasks before they are reported, so that they do not count as failures."""
         closed = []
         for outcome in outcomes:
             key = (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
@@ -121,12 +128,12 @@ class DrainDeadlines:
         self._hand_over(worker, closed, _GONE, receipt)
 
     def on_worker_gone(self, worker: Worker, receipt: CommitReceipt) -> None:
-        """Before it is detached, which leaves its writes in doubt."""
+        """Hand over everything but writes. Call this before detaching the worker, which leaves its writes in doubt."""
         keys = [key for key, ready in worker.running.items() if not _writes(ready)]
         self._hand_over(worker, keys, _GONE, receipt)
 
     def _has_other_worker(self, ready: ReadyAttempt, leaving: Worker) -> bool:
-        """Would another node run it, at once or when it has room?"""
+        """Return whether another node could run the attempt, now or when it has free capacity."""
         x, program, segment = ready.execution, ready.program, ready.attempt.segment
         queue = program.queues[segment]
         if x.paused is not None or queue in self._scheduler.paused_queues:
@@ -142,7 +149,9 @@ class DrainDeadlines:
         )
 
     def _usual_s(self, ready: ReadyAttempt) -> float | None:
-        """As this leader has seen it, which is near the longest of the last ones; else as it is recorded."""
+        """Return the step's duration as this leader measured it (near the recent maximum), or else from the
+        history.
+        """
         cost_s = ready.program.costs_s[ready.attempt.segment]
         if cost_s != UNKNOWN_COST_S:
             return cost_s
@@ -159,14 +168,14 @@ class DrainDeadlines:
                 leader.proposer.submit(lost, size=len(details or b""), receipt=receipt)
                 self.handed_over_total += 1
         if keys:
-            leader.dispatcher.schedule()  # their tenants' quotas have room, whatever becomes of them
+            leader.dispatcher.schedule()  # Quota was freed, whatever happens to these attempts.
             log.info(
                 "tasks of a node that leaves go to others",
                 extra={"event": "coordinator.handed_over", "worker_id": worker.id, "tasks": len(keys)},
             )
 
     def _release(self, worker: Worker, key: AttemptKey) -> bool:
-        """The worker has it no more. False: another one has it too (hedges.py), and nothing is missed."""
+        """Release the attempt from the worker. Return False if it is hedged and still runs on another worker."""
         ready = self._scheduler.release(worker.id, key)
         assert ready is not None, "it was the worker's"
         if self._scheduler.is_running(key):

@@ -1,8 +1,7 @@
-"""Signs of life of attempts that are out, by their `heartbeat_s`. Volatile: a new leader begins anew.
+"""Enforces `heartbeat_s` for dispatched attempts. A new leader restarts all of these deadlines.
 
-An attempt counts as silent when nothing was heard for `heartbeat_s` since it was handed out or last heard; time spent
-in a worker's own queue counts too. The details of the last heartbeat go with the attempt's report into the log, for
-the attempt that follows.
+An attempt is overdue when `heartbeat_s` has passed since its dispatch or last heartbeat. Time in the worker's own queue
+counts too. The details of the last heartbeat are logged with the attempt's report, for use by the next attempt.
 """
 
 from __future__ import annotations
@@ -13,25 +12,25 @@ from typing import Final
 from node.coordinator.state.state import AttemptKey
 
 DETAILS_BYTES_MAX: Final = 64 * 1024
-"""Of one heartbeat; details that are bigger are not kept, as they become part of the replicated state."""
+"""Larger heartbeat details are dropped, because details become part of the replicated state."""
 WAIT_REPORT_TTL_S: Final = 3.0
-"""A worker repeats each second what an attempt waits for: two of these may be lost."""
+"""How long a reported wait stays valid. Workers repeat it every second, so two reports may be lost."""
 
 
 class HeartbeatMonitor:
-    """What was heard of which attempt, and which are overdue."""
+    """Tracks the heartbeat deadline and the latest heartbeat details of each attempt."""
 
     def __init__(self) -> None:
         self._details: dict[AttemptKey, bytes] = {}
-        self._watched: dict[AttemptKey, tuple[float, float]] = {}  # -> (due, heartbeat_s)
+        self._watched: dict[AttemptKey, tuple[float, float]] = {}  # Values are (due, heartbeat_s).
         self._silent: set[AttemptKey] = set()
 
     def watch(self, key: AttemptKey, heartbeat_s: float, now: float) -> None:
-        """This attempt was handed out and owes a heartbeat."""
+        """Start expecting heartbeats from a dispatched attempt."""
         self._watched[key] = (now + heartbeat_s, heartbeat_s)
 
     def record(self, key: AttemptKey, details: bytes | None, now: float) -> None:
-        """The attempt lives."""
+        """Store a heartbeat's details, and extend the attempt's deadline."""
         if details is not None and len(details) <= DETAILS_BYTES_MAX:
             self._details[key] = details
         watched = self._watched.get(key)
@@ -39,13 +38,13 @@ class HeartbeatMonitor:
             self._watched[key] = (now + watched[1], watched[1])
 
     def extend_for_wait(self, key: AttemptKey, now: float) -> None:
-        """Its node says that it waits for a store, and will say so again: till then it owes nothing."""
+        """Extend the deadline of an attempt that waits for a store, until its node repeats that report."""
         watched = self._watched.get(key)
         if watched is not None:
             self._watched[key] = (now + WAIT_REPORT_TTL_S + watched[1], watched[1])
 
     def overdue(self, now: float) -> list[AttemptKey]:
-        """Attempts that are silent. One that does not end is named again after another `heartbeat_s`."""
+        """Return the overdue attempts. One that does not end is returned again after another `heartbeat_s`."""
         found = [key for key, (due, _) in self._watched.items() if due <= now]
         for key in found:
             self.watch(key, self._watched[key][1], now)
@@ -53,25 +52,24 @@ class HeartbeatMonitor:
         return found
 
     def suspend(self, keys: Iterable[AttemptKey]) -> None:
-        """Nothing can be heard of these, and not by their fault, until they are watched again."""
+        """Suspend the deadlines of attempts whose heartbeats cannot be delivered, until `watch` is called again."""
         for key in keys:
             self._watched.pop(key, None)
 
     def next_due(self) -> float | None:
-        """When `overdue` is next worth calling."""
+        """Return the earliest deadline, if any."""
         return min((due for due, _ in self._watched.values()), default=None)
 
     def pop(self, key: AttemptKey) -> tuple[bytes | None, bool]:
-        """(details of its last heartbeat, whether it was silent); it is forgotten."""
+        """Forget the attempt, and return (details of its last heartbeat, whether it was overdue)."""
         if not (self._details or self._watched or self._silent):
-            return None, False  # as nearly always: this is asked for each task
+            return None, False  # Fast path: this runs for every task.
         self._watched.pop(key, None)
         silent = key in self._silent
         self._silent.discard(key)
         return self._details.pop(key, None), silent
 
     def clear(self) -> None:
-        """Forget everything."""
         self._details.clear()
         self._watched.clear()
         self._silent.clear()

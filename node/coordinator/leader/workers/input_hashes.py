@@ -1,8 +1,8 @@
-"""The hash that is recorded of what an attempt has asked for, made of the digest that its runner reports.
+"""Turns the input digest that a runner reports into the keyed hash that is recorded for the attempt.
 
-The key is of one tenant and workflow. It follows from a secret that only nodes have, and that is in no log, snapshot or
-backup: who has the tables or a bundle cannot try out inputs. When that secret is replaced, so are all hashes from then
-on.
+Each tenant and workflow has its own key. It is derived from a secret that only nodes have, and that is in no log,
+snapshot or backup. Someone who has the analytics tables or a debug bundle therefore cannot guess inputs by trying them.
+Rotating the secret changes all later hashes.
 """
 
 from __future__ import annotations
@@ -20,14 +20,16 @@ HASH_BYTES: Final = 8
 
 
 class InputHasher:
-    """Of one leader."""
+    """Computes the keyed input hashes on the leader."""
 
     def __init__(self) -> None:
         self.secret: Callable[[], bytes] | None = None
-        """The same on every voter. None: nothing is recorded."""
+        """Returns the secret, which all voters share. If this is None, no hashes are recorded."""
 
     def hash_of(self, digest: str, ready: ReadyAttempt | None, level: int) -> str:
-        """In hex. Empty where none may be kept, whatever a runner says. `level`: that of the cluster."""
+        """Return the hash in hex, or "" if none may be stored for this attempt. `level` is the cluster
+        feature level.
+        """
         if self.secret is None or ready is None or level < OPTIMIZING_LEVEL:
             return ""
         x = ready.execution

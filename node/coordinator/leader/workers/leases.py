@@ -1,10 +1,10 @@
-"""How much longer leases are in a cluster that stands in several regions. Pure.
+"""Extends worker leases in a multi-region cluster.
 
-When the leader's region is lost, the next leader has answered the workers some 3 s after their last answered heartbeat.
-With the lease of one site every write in the regions that are left would be stopped, and end in doubt.
+If the leader's region is lost, the next leader responds to the workers about 3 s after their last acknowledged
+heartbeat. With a single-site lease, every write in the surviving regions would be stopped and end in doubt.
 
-Whoever may lead has to wait out what any leader before it has granted. So both go by the replicated state, and what is
-waited for covers more than what is granted.
+A leader must wait out any lease that an earlier leader has granted. Both the grant and the wait are therefore derived
+from the replicated state, and the wait applies in more cases than the grant.
 """
 
 from __future__ import annotations
@@ -16,16 +16,22 @@ from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.sites import site_of
 
 LEASE_EXTENSION_S: Final = 2.5
-"""Part of feature level 19: a leader that waits less than another grants lets a write run twice."""
+"""The extra lease time. Feature level 19 fixes it: if one leader waits less than another grants, a write
+can run twice.
+"""
 REMOVAL_GRACE_S: Final = 600.0
-"""After a removal, which may have been that of the last node of another region. Much more than a lease: it is cluster
-time."""
+"""How long the longer wait still applies after a member is removed, which may have been the last one of a region.
+
+This is much longer than a lease, because it is measured in cluster time.
+"""
 
 
 def lease_extensions(membership: MembershipTables, level: int, now: float) -> tuple[frozenset[str], float]:
-    """(The members whose lease is LONGER_S longer, how much longer a leader waits for anybody.) `now`: cluster time.
+    """Return the members whose lease is extended, and how much longer a leader waits for any member.
 
-    Only named regions count, and only their members get it: a name stays with a member until that is removed."""
+    `now` is cluster time. Only named regions count, and only their members get the extension, because a member keeps
+    its region's name until it is removed.
+    """
     if level < REGIONS_LEVEL:
         return frozenset(), 0.0
     placed = {

@@ -1,15 +1,17 @@
-"""The leader's side of the task links: who its workers are, what they have, and when they are lost.
+"""Manages the leader's worker sessions: admission, heartbeats, leases, and the loss of workers.
 
-    takes office ──► Lead to everybody ──► reports ──► what runs is adopted, the rest decided (takeover.py)
-    Report ──► MemberUp is committed, unless the state says so already ──► Welcome ──► Tasks, by credits
-    silence for `lease_s`, or a link that stays down ──► what it had is Lost, then MemberDown
+    elected ──► Lead to all nodes ──► reports ──► running attempts are adopted, the rest decided (takeover.py)
+    Report ──► MemberUp is committed, unless the state is up to date ──► Welcome ──► Tasks, by credits
+    silence for `lease_s`, or a connection that stays down ──► its attempts are Lost, then MemberDown
 
-Order is what makes the next take-over safe. Every loss is committed before the MemberDown, or the MemberUp of the same
-node's next session, that follows it: so whoever is not up in the state has nothing, and a session that was welcomed has
-nothing in doubt from before it. A heartbeat is answered only after a majority confirmed that this node leads; so a
-worker that is answered knows that nobody else can have given it up since it sent the heartbeat.
+The order of commits makes the next takeover safe. Every loss is committed before the following MemberDown, or before
+the MemberUp of that node's next session. A member that is not up in the state therefore has no attempts, and a welcomed
+session has nothing in doubt from earlier sessions.
 
-This node's own worker is an agent like the others; what is said to it takes no link.
+A heartbeat is acknowledged only after a majority has confirmed this node's leadership. The acknowledgement thus proves
+that no other leader has declared the worker lost since it sent the heartbeat.
+
+This node's own worker is an agent like any other, except that its messages need no peer connection.
 """
 
 from __future__ import annotations
@@ -64,8 +66,10 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemoteSettings:
-    """Times of a leader. Those of the workers (node/worker/agent.py) are set to match. Over regions `lease_s`,
-    `write_stop_s` and `takeover_s` are longer: leases.py."""
+    """The leader's timeouts for workers. Those in node/worker/agent.py are chosen to match.
+
+    In a multi-region cluster, `lease_s`, `write_stop_s` and `takeover_s` are extended (see leases.py).
+    """
 
     lease_s: float = 2.0
     """Time without a heartbeat after which a worker is considered lost. Exceeds the worker's own lease plus the time to
@@ -100,40 +104,40 @@ class RemoteSettings:
 
 
 class _Reply:
-    """A command's answer for somebody who awaits it."""
+    """A `Waiter` that delivers a command's result through a future."""
 
     def __init__(self) -> None:
         self.future: asyncio.Future[CommandResponse] = asyncio.get_running_loop().create_future()
 
     def answer(self, slot: int, answer: CommandResponse) -> None:
-        """See Waiter."""
+        """Complete the future with the result."""
         if not self.future.done():
             self.future.set_result(answer)
 
     def fail(self, slot: int, error: ThaiyyalError) -> None:
-        """See Waiter."""
+        """Fail the future with the error."""
         if not self.future.done():
             self.future.set_exception(error)
 
 
 class _WorkerSession:
-    """A session of a worker, as long as this node leads and the session is not lost."""
+    """One session of a worker. It exists until the worker is lost or this node stops leading."""
 
     def __init__(self, peer: str, report: Report, now: float) -> None:
         self.peer = peer
         self.session = report.session
-        self.report = report  # the newest
-        self.ended = report.ended  # of these the outcomes have not come yet
-        self.capacity = report.capacity  # by its newest word
+        self.report = report  # The most recent report.
+        self.ended = report.ended  # Ended attempts whose outcomes have not arrived yet.
+        self.capacity = report.capacity  # As most recently reported.
         self.running = len(report.running)
         self.heard_at = self.acknowledged_at = self.stops_sent_at = now
-        self.down_at: float | None = None  # since when its link is gone
+        self.down_at: float | None = None  # When its peer connection broke.
         self.is_attached = False
-        self.is_admitted = False  # in the newest epoch
-        self.is_confirmed = False  # it had an answer to a heartbeat in the newest epoch
-        self.rests = False  # as its last answer said: then little is left of its lease
-        self.pending_batches: set[int] = set()  # batches of outcomes that have not taken effect
-        self.stops_at: float | None = None  # it has said that it is stopping
+        self.is_admitted = False  # In the current epoch.
+        self.is_confirmed = False  # A heartbeat was acknowledged in the current epoch.
+        self.rests = False  # The last acknowledgement let it idle, so little of its lease remains.
+        self.pending_batches: set[int] = set()  # Outcome batches that are not applied yet.
+        self.stops_at: float | None = None  # The shutdown time that it has announced.
 
     @property
     def epoch(self) -> int:
@@ -141,7 +145,7 @@ class _WorkerSession:
 
 
 class RemoteWorkers:
-    """Owner of the workers of one replica's leader, this node's own one included; idle while another node leads."""
+    """Manages all workers of the leader, including this node's own. It is idle while another node leads."""
 
     def __init__(
         self,
@@ -157,11 +161,17 @@ class RemoteWorkers:
         gossip_alive: Callable[[str], bool] | None = None,
         vault_index: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`term()`: the term in which this node leads; `confirm()` returns once a majority confirmed after the call
-        that it does (raft's read_barrier), or raises. One majority confirms it for the heartbeats of many workers:
-        they wait until `gather` calls back, soon and when that costs least. While the log `rests` workers may, too;
-        `stir` keeps it from that: who runs something needs all of its lease. `gossip_alive` only tells `deaf` from
-        `down` in figures. `vault_index`: goes along with tasks and answers (Replica.vault_index)."""
+        """Register with the task port and the leader.
+
+        - `term` returns the term in which this node leads.
+        - `confirm` returns once a majority has confirmed the leadership after the call (Raft's read barrier), or
+          raises.
+        - `gather` calls back soon, when a confirmation is cheapest, so that one confirmation covers many heartbeats.
+        - `rests` returns whether the log is idle, in which case workers may idle too.
+        - `stir` keeps the log from going idle, because a worker that runs tasks needs its full lease.
+        - `gossip_alive` only distinguishes `deaf` from `down` in the statistics.
+        - `vault_index` returns `Replica.vault_index`, which is sent with tasks and acknowledgements.
+        """
         self._leader = leader
         self._port = port
         self._node_id = port.node_id
@@ -174,25 +184,25 @@ class RemoteWorkers:
         self._gossip_alive = gossip_alive
         self._vault_index = vault_index
         self._loop = asyncio.get_running_loop()
-        self._term = 0  # 0: not leading
+        self._term = 0  # 0 while this node does not lead.
         self._since = self._announced_at = 0.0
         self._sessions: dict[str, _WorkerSession] = {}
-        self._lost_heard_at: dict[str, float] = {}  # of those that were lost and have not come back
-        self._losing: dict[str, asyncio.Event] = {}  # until the losses of these are committed
+        self._lost_heard_at: dict[str, float] = {}  # Last contact with each worker that is still lost.
+        self._losing: dict[str, asyncio.Event] = {}  # Workers whose losses are not committed yet.
         self._refused: dict[str, str] = {}
         self._decided = asyncio.Event()
-        self._unconfirmed: dict[str, tuple[_WorkerSession, int, float]] = {}  # heartbeats to be answered
+        self._unconfirmed: dict[str, tuple[_WorkerSession, int, float]] = {}  # Heartbeats to acknowledge.
         self._confirming = False
-        self._gathering = False  # more heartbeats may come
-        self._resting: asyncio.TimerHandle | None = None  # the same at rest
+        self._gathering = False  # Waiting to batch more heartbeats.
+        self._resting: asyncio.TimerHandle | None = None  # The batching timer while the log is idle.
         self._pending_acks: dict[str, list[int]] = {}
         self._tick: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
         self._has_published_offers = False
-        self._extended_leases: frozenset[str] = frozenset()  # whose leases are longer
-        self._lease_extension_s = 0.0  # by how much
-        self._leases_level = 0  # at which that was worked out
-        self._was_calm = False  # at the last look
+        self._extended_leases: frozenset[str] = frozenset()
+        self._lease_extension_s = 0.0
+        self._leases_level = 0  # The feature level for which the extensions were computed.
+        self._was_calm = False  # As of the last tick.
         self._background: set[asyncio.Task[None]] = set()
         self._drain_deadlines = DrainDeadlines(leader, give_back=self._give_back, give_up=self._give_up)
         self.stale_total = 0
@@ -202,7 +212,7 @@ class RemoteWorkers:
         leader.begin_takeover = self._begin_takeover
         leader.on_leadership_change.append(self._on_leadership_change)
 
-    # ---- office -----------------------------------------------------------------------------------------------
+    # ---- Leadership ----------------------------------------------------------------------------------------
 
     def _begin_takeover(self) -> TakeOver:
         membership = self._leader.membership
@@ -231,7 +241,7 @@ class RemoteWorkers:
         self._finish_takeover_if_due()
 
     def _step_down(self) -> None:
-        """Somebody else decides what becomes of the workers' attempts."""
+        """Drop all sessions. The next leader decides on the workers' attempts."""
         self._term = 0
         for remote in self._sessions.values():
             if remote.is_attached:
@@ -252,7 +262,7 @@ class RemoteWorkers:
         self._background.clear()
 
     async def close(self) -> None:
-        """End the background work. The leader is closed by its owner."""
+        """Stop the background tasks. This does not close the leader."""
         background = list(self._background)
         self._step_down()
         if background:
@@ -275,15 +285,15 @@ class RemoteWorkers:
             context = {"message": f"{task.get_name()} failed", "exception": error, "handle": task}
             self._loop.call_exception_handler(context)
 
-    # ---- what workers say (Listener) --------------------------------------------------------------------------
+    # ---- Messages from workers (Listener) ------------------------------------------------------------------
 
     def on_up(self, peer: str) -> None:
-        """See Listener."""
+        """Announce the leadership to a peer that has connected."""
         if self._term:
             self._announce_leadership(peer)
 
     def on_down(self, peer: str, reason: str) -> None:
-        """See Listener. It has `link_grace_s` to come back."""
+        """Stop dispatching to a disconnected worker. It has `link_grace_s` to reconnect."""
         remote = self._sessions.get(peer)
         if remote is not None and remote.down_at is None:
             remote.down_at = self._loop.time()
@@ -291,7 +301,7 @@ class RemoteWorkers:
             self._leader.suspend_heartbeats(peer)
 
     def on_message(self, peer: str, message: TaskMessage) -> None:
-        """See Listener."""
+        """Handle a worker's message, unless it is from another term."""
         if not self._term or message.term != self._term:
             self.stale_total += 1
             return
@@ -305,7 +315,7 @@ class RemoteWorkers:
             case TaskHeartbeats():
                 self._leader.dispatcher.on_heartbeats(message.heartbeats)
 
-    # ---- reports ----------------------------------------------------------------------------------------------
+    # ---- Reports -------------------------------------------------------------------------------------------
 
     def _on_report(self, peer: str, report: Report) -> None:
         membership = self._leader.membership
@@ -378,12 +388,12 @@ class RemoteWorkers:
         self._adopt(remote)
 
     def _adopt(self, remote: _WorkerSession) -> None:
-        """What it says to have is its own from now on, unless the state has moved on: then it must stop."""
+        """Assign the reported attempts to the worker, and make it stop those that are outdated or run elsewhere."""
         to_stop = self._leader.adopt(remote.peer, remote.report.running, remote.ended)
-        if to_stop and self._left_s(remote) is not None:  # it may have missed that they were handed over
+        if to_stop and self._left_s(remote) is not None:  # It may have missed their handover.
             self._give_up(remote.peer, to_stop)
             return
-        hedged = [key for key in to_stop if self._leader.scheduler.is_running(key)]  # hedged
+        hedged = [key for key in to_stop if self._leader.scheduler.is_running(key)]
         if hedged:
             self._port.send(remote.peer, CancelAttempts(self._term, hedged, True))
         if len(to_stop) > len(hedged):
@@ -404,12 +414,12 @@ class RemoteWorkers:
         return self._sessions.get(remote.peer) is remote and remote.report is report
 
     async def _admit(self, remote: _WorkerSession, report: Report) -> None:
-        """Commit that this session is up, then welcome it. Ends early when there is a newer report."""
+        """Commit that the session is up, and then welcome it. Returns early if a newer report arrives."""
         peer = remote.peer
         while peer in self._losing:
             await self._losing[peer].wait()
         if not report.accepted:
-            await self._decided.wait()  # what its earlier sessions may have had
+            await self._decided.wait()  # Attempts of its earlier sessions must be decided first.
         while self._is_current(remote, report):
             member = self._leader.membership.members.get(peer)
             if (
@@ -434,7 +444,7 @@ class RemoteWorkers:
             )
             try:
                 answer = await self._propose(up)
-            except RequestInvalid as error:  # a role, say, that no replica could read
+            except RequestInvalid as error:  # For example, a role that no replica could decode.
                 answer = CommandRefused("invalid", error.message)
             except ThaiyyalError as error:
                 log.info(
@@ -444,9 +454,8 @@ class RemoteWorkers:
                 await asyncio.sleep(self._settings.retry_s)
                 continue
             if isinstance(answer, CommandRefused):
-                if self._is_current(
-                    remote, report
-                ):  # a newer report is refused by itself, and what is lost is gone
+                # A newer report gets its own rejection, and a lost session needs none.
+                if self._is_current(remote, report):
                     if remote.is_attached:
                         self._lose(remote, answer.message, is_down=False)
                     else:
@@ -470,11 +479,12 @@ class RemoteWorkers:
         return _matches_report(member, info) and member.offer == self._offer_in_log(info)
 
     def _publish_offers(self) -> None:
-        """The cluster has reached the level from which on the state has them."""
+        """Commit the workers' resource offers, once the cluster feature level lets the state store them."""
         self._has_published_offers = True
         for remote in self._sessions.values():
             if remote.report.info.offer is not None:
-                remote.report = msgspec.structs.replace(remote.report)  # so an admission under way gives way
+                # The copy supersedes any running `_admit`.
+                remote.report = msgspec.structs.replace(remote.report)
                 self._spawn(self._admit(remote, remote.report), f"describe {remote.peer}")
 
     async def _propose(self, command: c.Command) -> CommandResponse:
@@ -482,15 +492,14 @@ class RemoteWorkers:
         self._leader.proposer.submit(command, waiter=reply)
         return await reply.future
 
-    # ---- heartbeats and leases --------------------------------------------------------------------------------
+    # ---- Heartbeats and leases -----------------------------------------------------------------------------
 
     def _on_heartbeat(self, peer: str, beat: Heartbeat) -> None:
         remote = self._sessions.get(peer)
         if remote is None or beat.epoch > remote.epoch:
             if peer not in self._refused:
-                self._announce_leadership(
-                    peer
-                )  # it was given up, or its report did not come: it must report anew
+                # It was declared lost or its report is missing, so it must report again.
+                self._announce_leadership(peer)
             return
         if beat.epoch < remote.epoch:
             return
@@ -534,7 +543,7 @@ class RemoteWorkers:
             self._spawn(self._confirm(), "confirm heartbeats")
 
     def _resize(self, remote: _WorkerSession, slots: int) -> None:
-        """A worker has more or fewer runners than it reported: give it tasks for these, and let the state say so."""
+        """Apply a change in a worker's number of runners to the scheduler and to the state."""
         report = remote.report
         remote.report = msgspec.structs.replace(
             report, info=msgspec.structs.replace(report.info, slots=slots)
@@ -547,14 +556,14 @@ class RemoteWorkers:
         self._spawn(self._admit(remote, remote.report), f"describe {remote.peer}")
 
     async def _confirm(self) -> None:
-        """Answer heartbeats once a majority has said, after they came, that this node leads."""
+        """Acknowledge heartbeats once a majority has confirmed the leadership after their arrival."""
         term = self._term
         try:
             while self._unconfirmed:
                 beats, self._unconfirmed = self._unconfirmed, {}
                 try:
                     await self._confirm_leading()
-                except Exception as error:  # whatever it is: without a proof there is no answer
+                except Exception as error:  # Whatever the error, never acknowledge without confirmation.
                     log.info(
                         "heartbeats are not answered: this node may not lead any more",
                         extra={"event": "coordinator.unconfirmed", "error": str(error)},
@@ -582,7 +591,9 @@ class RemoteWorkers:
                 self._confirming = False
 
     def _set_capacity(self, remote: _WorkerSession) -> None:
-        """How much it may get now: nothing before it is up and was answered, while its link is down, or draining."""
+        """Update the worker's capacity. It is 0 unless the worker is admitted, confirmed, connected and
+        taking work.
+        """
         if not remote.is_attached:
             return
         member = self._leader.membership.members.get(remote.peer)
@@ -593,13 +604,13 @@ class RemoteWorkers:
             and member is not None
             and not member.draining
             and member.paused is None
-            # With the longer lease it would get tasks for seconds after its region has gone.
+            # With an extended lease, it would otherwise get tasks for seconds after its region has failed.
             and not (self._lease_extension_s and self._loop.time() - remote.heard_at > self._settings.fresh_s)
         )
         self._leader.set_capacity(remote.peer, remote.capacity if accepts_tasks else 0)
 
     def members_changed(self) -> None:
-        """One that is paused or drains gets no more from here on, and one that is resumed does."""
+        """Update leases and capacities after a membership change, such as a pause, drain or resume."""
         if self._term:
             self._update_lease_extensions()
         for remote in self._sessions.values():
@@ -618,7 +629,7 @@ class RemoteWorkers:
         self._tick = self._loop.call_at(self._tick_due, self._on_tick)
 
     def _is_calm(self) -> bool:
-        """Does the log rest, is the take-over long past, and every worker linked and heard of lately?"""
+        """Return whether the log is idle, the takeover is long past, and all workers are connected and responsive."""
         now, settings = self._loop.time(), self._settings
         heard_since = now - BEAT_S - settings.tick_s
         return (
@@ -630,7 +641,9 @@ class RemoteWorkers:
         )
 
     def _on_tick(self) -> None:
-        """Who is lost? A pause of this very process counts against nobody."""
+        """Detect lost workers, and run the other periodic checks. A pause of this process is not held
+        against workers.
+        """
         settings = self._settings
         now = self._loop.time()
         paused = now - self._tick_due
@@ -644,7 +657,8 @@ class RemoteWorkers:
             self._lease_extension_s and not self._extended_leases
         ) or self._leases_level != self._leader.cluster_level:
             self._update_lease_extensions()
-        was_calm = self._was_calm  # then a pause since the last look may not show, and sockets are read first
+        # A long tick can hide a pause, so let the sockets be read before any worker is declared lost.
+        was_calm = self._was_calm
         self._schedule_tick()
         for remote in list(self._sessions.values()):
             reason = "" if was_calm else self._why_lost(remote, now)
@@ -670,7 +684,7 @@ class RemoteWorkers:
             self._give_up_silent_members()
 
     def _have_all_sent_heartbeats(self) -> bool:
-        """Has every member that is up sent a heartbeat to this leader?"""
+        """Return whether every member that is up has had a heartbeat acknowledged by this leader."""
         up = [member.id for member in self._leader.membership.members.values() if member.up]
         return all(id in self._sessions and self._sessions[id].is_confirmed for id in up)
 
@@ -687,7 +701,7 @@ class RemoteWorkers:
         return ""
 
     def _give_up_silent_members(self) -> None:
-        """Members that are up in the state and have not come to this leader."""
+        """Declare members down that are up in the state but have not reported to this leader."""
         if not self._decided.is_set():
             return
         for member in self._leader.membership.members.values():
@@ -696,7 +710,7 @@ class RemoteWorkers:
                 self._spawn(self._down(member.id, "it did not report"), f"down {member.id}")
 
     def _lose(self, remote: _WorkerSession, reason: str, *, is_down: bool = True) -> None:
-        """Its lease is over: commit the loss of all it had, then that it is down, or leave that to its new session."""
+        """End a session: commit the loss of its attempts, and then MemberDown unless `is_down` is false."""
         peer = remote.peer
         del self._sessions[peer]
         self._lost_heard_at[peer] = remote.heard_at
@@ -735,7 +749,7 @@ class RemoteWorkers:
             event.set()
 
     async def _down(self, peer: str, reason: str) -> None:
-        """Commit that a member is down; all that it had is committed as lost."""
+        """Commit that a member is down. The loss of its attempts must already be committed."""
         while True:
             member = self._leader.membership.members.get(peer)
             if member is None or not member.up:
@@ -758,11 +772,13 @@ class RemoteWorkers:
             event.set()
 
     async def expel(self, node_id: str) -> None:
-        """Before a member is removed: all that it has is committed as lost, and it as down. Needs the leader.
+        """Prepare a member's removal by committing its attempts as lost and the member as down. Only a leader can.
 
-        The longer lease of a silent one is waited out first: gossip holds a node dead before that has ended."""
+        A silent member's extended lease is waited out first, because gossip declares a node dead before that lease
+        ends.
+        """
         if self._lease_extension_s and self.status_of(node_id) not in ("up", "joining"):
-            while self._term and self._may_write(node_id):  # noqa: ASYNC110 - leases are looked at by ticks
+            while self._term and self._may_write(node_id):  # noqa: ASYNC110 - leases are polled
                 await asyncio.sleep(self._settings.tick_s)
         remote = self._sessions.get(node_id)
         if remote is not None:
@@ -771,22 +787,25 @@ class RemoteWorkers:
             await self._losing[node_id].wait()
 
     def _may_write(self, node_id: str) -> bool:
-        """Has it a write, or has it neither reported to this leader nor been given up?"""
+        """Return whether the node runs a write, or has neither reported to this leader nor been declared down."""
         if node_id in self._sessions:
             return self._leader.has_writes(node_id)
         member = self._leader.membership.members.get(node_id)
         return member is not None and member.up
 
-    # ---- nodes that leave (departures.py) ---------------------------------------------------------------------
+    # ---- Leaving nodes (drain_deadlines.py) ----------------------------------------------------------------
 
     def _note_stop(self, remote: _WorkerSession, left_s: float | None, now: float) -> None:
-        """Not of this node itself: if it stops and still leads, no other can, and what is moved would have no
-        leader."""
+        """Record a worker's announced shutdown time.
+
+        This node's own shutdown is ignored. If it still leads while stopping, no other node can lead, so moved work
+        would have no leader.
+        """
         if left_s is not None and left_s >= 0 and remote.peer != self._node_id:
             remote.stops_at = now + left_s
 
     def _left_s(self, remote: _WorkerSession) -> float | None:
-        """Until it is gone, by its own word or an operator's; None: nobody has said that it will be."""
+        """Return the seconds until the node leaves, as announced by it or by an operator, or None."""
         member = self._leader.membership.members.get(remote.peer)
         gone_by = None if member is None else member.gone_by
         if (gone_by is None and remote.stops_at is None) or self._leader.cluster_level < COST_LEVEL:
@@ -811,13 +830,13 @@ class RemoteWorkers:
     def _give_up(self, peer: str, keys: list[TaskKey]) -> None:
         self._port.send(peer, GiveUp(self._term, keys))
 
-    # ---- outcomes ---------------------------------------------------------------------------------------------
+    # ---- Outcomes ------------------------------------------------------------------------------------------
 
     def _on_outcomes(self, peer: str, message: Outcomes) -> None:
         remote = self._sessions.get(peer)
         number = message.number
         if remote is not None:
-            if remote.ended:  # what has told its end is not adopted: nothing would free its slot any more
+            if remote.ended:  # Never adopt an attempt whose outcome has arrived: nothing would free its slot.
                 received = {
                     (end.execution_id, end.segment, end.path, end.attempt) for end in message.outcomes
                 }
@@ -852,11 +871,14 @@ class RemoteWorkers:
         if self._term:
             self._leader.reports.handle_outcomes(peer, outcomes)
 
-    # ---- figures ----------------------------------------------------------------------------------------------
+    # ---- Statistics ----------------------------------------------------------------------------------------
 
     def status_of(self, node_id: str) -> str:
-        """up | joining | deaf | down. `deaf`: gossip says it lives, its task link says nothing. A node that died is
-        alive for gossip a while longer: so long it is down, not deaf."""
+        """Return the worker's status: `up`, `joining`, `deaf` or `down`.
+
+        `deaf` means that gossip sees the node alive while its task connection is silent. Gossip needs a while to notice
+        a crash, so a silent node is `down` for the first `deaf_after_s`.
+        """
         remote = self._sessions.get(node_id)
         now = self._loop.time()
         fresh = (
@@ -871,26 +893,28 @@ class RemoteWorkers:
         return "down"
 
     def running_of(self, node_id: str) -> int:
-        """Attempts that the leader has given it and that have not ended."""
+        """Return the number of unfinished attempts that the worker was given."""
         worker = self._leader.scheduler.workers.get(node_id)
         return len(worker.running) if worker is not None else 0
 
     def why_no_sandbox(self, node_id: str) -> str | None:
-        """What it lacks for them; "": it has walls. None: it has not told this leader."""
+        """Return why the worker has no sandbox, "" if it has one, or None if it has not reported to this leader."""
         worker = self._leader.scheduler.workers.get(node_id)
         return worker.why_no_sandbox if worker is not None else None
 
     def empty_at(self, node_id: str, gone_by: float | None) -> tuple[float, float] | None:
-        """See WorkersFace."""
+        """Return when the worker's last task is expected to end. See `WorkerDirectory`."""
         return self._leader.eta.empty_at(node_id, by=gone_by)
 
     def capacity_of(self, node_id: str) -> tuple[ResourceOffer, ResourceSize] | None:
-        """What it offers to steps with `resources`, and what of that is reserved. None: it has told no offer."""
+        """Return the worker's resource offer and the reserved part of it, or None if it has reported no offer."""
         worker = self._leader.scheduler.workers.get(node_id)
         return None if worker is None or worker.offer is None else (worker.offer, worker.reserved_resources)
 
     def stats(self) -> dict[str, Any]:
-        """For /v1/stats, on the leader: workers by id, what waits and why, what the last take-over still holds."""
+        """Return the leader's part of /v1/stats: workers, waiting reasons, and attempts undecided since the
+        takeover.
+        """
         takeover = self._leader.takeover
         now = self._loop.time()
         members = self._leader.membership.members
@@ -916,7 +940,7 @@ class RemoteWorkers:
 
 
 def _matches_report(member: ClusterMember, info: WorkerInfo) -> bool:
-    """Does the state say of a member what it says of itself?"""
+    """Return whether the member's row in the state matches what the worker reports about itself."""
     reported = (
         info.address,
         info.api_address,

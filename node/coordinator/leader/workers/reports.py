@@ -1,4 +1,4 @@
-"""What workers say of the attempts that they had: results, losses, and what certainly did not run."""
+"""Handles the outcomes that workers report: results, lost attempts, and attempts that never started."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _decode_result: Final = msgspec.msgpack.Decoder(SegmentResult).decode
 
 
 class ReportHandler:
-    """Makes commands of outcomes. Part of the leader, in a file of its own."""
+    """Turns task outcomes into commands, and updates the leader's accounting."""
 
     def __init__(self, leader: Leader, replica: Replica, settings: Settings) -> None:
         self._leader = leader
@@ -44,7 +44,7 @@ class ReportHandler:
         self._settings = settings
         self._loop = asyncio.get_running_loop()
         self.requeues: dict[AttemptKey, int] = {}
-        """How often an attempt has come back that nobody could start."""
+        """The number of times that each attempt came back because a worker could not start it."""
         self.child_error: Callable[[str, Wait], StepError | None] = lambda execution_id, wait: None
         """Returns the error of a step whose child the access rules deny."""
         self.problems: Final = BreakpointProblems()
@@ -53,7 +53,7 @@ class ReportHandler:
     def handle_outcomes(
         self, worker_id: str, outcomes: Iterable[TaskOutcome], receipt: CommitReceipt | None = None
     ) -> None:
-        """Attempts that ended at a worker. A repetition does no harm."""
+        """Process the attempts that ended at a worker. Duplicates are harmless."""
         worker = self._scheduler.workers.get(worker_id)
         now = self._loop.time()
         time = self._leader.cluster_time
@@ -69,7 +69,7 @@ class ReportHandler:
                 lost_us = self.count_lost(worker, key, entry)
             ready = self._scheduler.release(worker_id, key)
             details, silent = None, False
-            elsewhere = self._scheduler.is_running(key)  # there it is watched on
+            elsewhere = self._scheduler.is_running(key)  # If so, its heartbeats are still monitored.
             if not elsewhere:
                 details, silent = self._leader.dispatcher.heartbeats.pop(key)
             if not self._leader.is_leading:
@@ -109,9 +109,11 @@ class ReportHandler:
             self._leader.dispatcher.schedule()
 
     def count_lost(self, worker: Worker | None, key: AttemptKey, entry: LaneEntry | None = None) -> int:
-        """An attempt that this worker still has is lost. The answer, for its `Lost`: the time since it was handed out,
-        as far as this leader knows it. One that awaits beside others has kept nothing from them. `entry`: by which its
-        flow was charged, if that is to be set right."""
+        """Account for a lost attempt that is still assigned to the worker, and return the microseconds it occupied.
+
+        The time counts from the dispatch, as far as this leader knows it. An asynchronous attempt without `resources`
+        occupies nothing. If `entry` is given, the charge to its flow is corrected.
+        """
         ready = worker.running.get(key) if worker is not None else None
         if worker is None or ready is None or self._leader.cluster_level < COST_LEVEL:
             return 0
@@ -124,14 +126,15 @@ class ReportHandler:
                 entry, ready.program.record_occupancy(key[1], held_s) * worker.dominant_share(size)
             )
         elif entry is not None:
-            self._scheduler.correct_charge(
-                entry, held_s
-            )  # no measure of the step: it may have waited for its slot
+            # Not a sample of the step's cost: it may have waited for a slot.
+            self._scheduler.correct_charge(entry, held_s)
         self._count_if_dropped(ready, worker, int(held_s * 1e6))
         return int(held_s * 1e6)
 
     def _count_if_dropped(self, ready: ReadyAttempt, worker: Worker, held_us: int) -> None:
-        """What is said of its end will be fenced. It counts once: no other leader adopts it."""
+        """Record the cost of an attempt whose report will be fenced. It counts once, since no other leader
+        adopts it.
+        """
         x, attempt = ready.execution, ready.attempt
         is_dropped = x.status or ready.scope.attempts.get(attempt.segment) is not attempt
         if is_dropped and held_us and self._leader.is_leading:
@@ -156,8 +159,10 @@ class ReportHandler:
         silent: bool,
         receipt: CommitReceipt | None,
     ) -> float | None:
-        """Propose the result, which has come at this cluster time. The answer: how long it ran, None where that is not
-        known. `away_s`: since this leader handed it out; `entry`: by which its flow was charged."""
+        """Propose a result that arrived at cluster time `time`, and return its run time if that is known.
+
+        `elapsed_s` is the time since this leader dispatched the attempt. `entry` holds the charge to its flow.
+        """
         self._leader.admission.record_report_size(len(encoded))
         if len(encoded) > self._settings.value_bytes_max:
             text = f"result too large: {len(encoded)} bytes (limit: {self._settings.value_bytes_max})"
@@ -181,9 +186,10 @@ class ReportHandler:
             and was_cancelled(result.error)
             and (silent or self._is_result_needed(key))
         ):
-            # Not the state asked for it: a leader did, this one or the last, for want of a heartbeat or of an owner.
+            # The state did not request this cancellation. This leader or the previous one did, because the attempt
+            # missed a heartbeat or had no owner.
             if self._scheduler.knows(key):
-                return None  # somebody else has it
+                return None  # It is queued or runs elsewhere.
             if not silent and not self._requires_heartbeats(key):
                 reason = "the step was stopped while the coordinator changed"
                 self._submit(
@@ -195,7 +201,7 @@ class ReportHandler:
         first: CommitReceipt | None = None
         hedging = self._leader.hedging
         if hedging.dispatched_at and ready is not None:
-            if self._scheduler.is_running(key):  # another worker has it too
+            if self._scheduler.is_running(key):  # The attempt is hedged.
                 if result.error is not None:
                     return None
                 receipt = first = hedging.on_first_result(ready, receipt)
@@ -241,7 +247,7 @@ class ReportHandler:
         *,
         is_io: bool,
     ) -> tuple[SegmentResult, int]:
-        """(the result as it is believed, the time that it has occupied), by which its flow's account is set right."""
+        """Return the result with validated usage and the microseconds it occupied, and correct its flow's charge."""
         usage, has_level = result.usage, self._leader.cluster_level >= COST_LEVEL
         since_s = (
             elapsed_s if elapsed_s is not None else time - ready.attempt.since if ready is not None else 0.0
@@ -273,7 +279,7 @@ class ReportHandler:
         return result, held_us
 
     def _is_result_needed(self, key: AttemptKey) -> bool:
-        """Does the state wait for the result of this attempt, and mean to use it?"""
+        """Return whether the state still waits for this attempt's result and would use it."""
         x = self._replica.state.executions.get(key[0])
         if x is None or x.ending:
             return False
@@ -289,7 +295,7 @@ class ReportHandler:
     def failure_result(
         self, key: AttemptKey, code: str, text: str, *, retryable: bool = True
     ) -> SegmentResult:
-        """A result that we make up for a task, blamed on its effectful step."""
+        """Build a failed result for a task, attributed to its effectful step."""
         x = self._replica.state.executions.get(key[0])
         node: str | None = None
         if x is not None:
@@ -309,10 +315,10 @@ class ReportHandler:
         node: str | None = None,
         held_us: int = 0,
     ) -> None:
-        """It has no result: in doubt if it was started, else somebody else gets it."""
+        """Handle an attempt without a result. It is recorded as lost if it started, and requeued otherwise."""
         if ready is not None:
             if self._scheduler.is_running(key):
-                return  # another worker has it too (hedges.py)
+                return  # It is hedged, and still runs on the other worker.
             self._leader.hedging.on_ended(ready, succeeded=False)
         if lost.started:
             if ready is not None:
@@ -321,14 +327,16 @@ class ReportHandler:
                 c.Lost(*key, lost.code, lost.reason, lost.at_fault, details, node, held_us), receipt=receipt
             )
         elif ready is None:
-            return  # a repetition, or its loss is on the way: nothing is known of it that is not being acted upon
+            return  # A duplicate, or its loss is already being committed.
         elif not self._leader.should_run(ready):
             self._submit(c.Withdrawn(*key), receipt=receipt)
         else:
             self._requeue_with_backoff(key, ready, lost)
 
     def _requeue_with_backoff(self, key: AttemptKey, ready: ReadyAttempt, lost: AttemptLoss) -> None:
-        """It certainly did not run, so nothing needs to be recorded; but not for ever."""
+        """Requeue an attempt that certainly did not run, without a log entry. It fails after `requeues_max`
+        requeues.
+        """
         times = self.requeues.get(key, 0) + 1
         if times > self._settings.requeues_max:
             self.requeues.pop(key, None)
@@ -336,8 +344,7 @@ class ReportHandler:
             self._submit(c.Completed(*key, self.failure_result(key, lost.code, text)))
             return
         self.requeues[key] = times
-        ready.program.record_duration(
-            key[1], None
-        )  # where it could not start is not to get it for being near
+        # Do not prefer the local worker again if it could not start there.
+        ready.program.record_duration(key[1], None)
         delay = min(self._settings.requeue_delay_s * 2 ** (times - 1), self._settings.requeue_delay_s_max)
         self._leader.later(delay, lambda: self._leader.redispatch(ready))

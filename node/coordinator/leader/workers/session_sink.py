@@ -1,4 +1,4 @@
-"""What goes from the leader's scheduler to one session of a worker: tasks in frames that fit, and stops."""
+"""Sends tasks and cancellations to one worker session, in frames that respect the size limit."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _encode_result: Final = msgspec.msgpack.Encoder().encode
 
 
 class SessionSink:
-    """Where the leader's scheduler puts tasks for one session of a worker."""
+    """The scheduler's outgoing channel to one session of a worker."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class SessionSink:
         self._vault_index = vault_index
 
     def submit(self, tasks: list[TaskFrame]) -> None:
-        """See Workers. Raises Overloaded when the link takes nothing."""
+        """Send tasks to the worker. Raises Overloaded if the peer connection accepts none of them."""
         if self._peer == self._port.node_id:
             self._port.send(self._peer, Tasks(self._term, self._epoch(), tasks, self._vault_index()))
             return
@@ -59,7 +59,7 @@ class SessionSink:
             self._report_unsent(unsent, lost=lost)
 
     def _send(self, tasks: Sequence[TaskFrame]) -> Sequence[TaskFrame]:
-        """What could not be sent. Frames that are too big are split; a task that never fits fails."""
+        """Send the tasks, and return the unsent ones. Oversized frames are split, and an oversized task fails."""
         frame = encode(Tasks(self._term, self._epoch(), list(tasks), self._vault_index()))
         if len(frame) <= FRAME_BYTES_MAX or (len(tasks) == 1 and len(frame) <= SINGLE_BYTES_MAX):
             return () if self._port.send_encoded(self._peer, frame) else tasks
@@ -77,7 +77,9 @@ class SessionSink:
     def _report_unsent(
         self, frames: Sequence[TaskFrame], *, result: bytes | None = None, lost: AttemptLoss | None = None
     ) -> None:
-        """These have ended here, in the next turn of the loop: the scheduler is just handing them out."""
+        """Report outcomes for unsent tasks in the next loop iteration, because the scheduler is still
+        dispatching them.
+        """
         outcomes = []
         for frame in frames:
             task = frame.task
@@ -89,10 +91,10 @@ class SessionSink:
     def cancel(
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
     ) -> None:
-        """See Workers."""
+        """Tell the worker to cancel the attempt."""
         key = (execution_id, segment, path, attempt)
         self._port.send(self._peer, CancelAttempts(self._term, [key], gently))
 
     def give_back(self, key: AttemptKey, *, cancelled: bool) -> None:
-        """See Workers."""
+        """Tell the worker to return the attempt if it has not started."""
         self._port.send(self._peer, GiveBack(self._term, [key], cancelled))

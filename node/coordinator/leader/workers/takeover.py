@@ -1,15 +1,15 @@
-"""What a new leader does about attempts that may be running. Pure: who reported what goes in, verdicts come out.
+"""Decides what a new leader does with attempts that may still be running. This module does no I/O.
 
-The state says that an attempt is ACTIVE, never where. So a new leader holds each of them until every member that is
-up has reported what it has, or time is up:
+The state says that an attempt is ACTIVE, but not where it runs. A new leader therefore holds each one back until all
+members that are up have reported their attempts, or the wait times out:
 
-    reported by a worker            adopted: it is not run twice
-    had by none of all members      certainly not running, and never started: handed out again, writes too
-    anything else                   in doubt: a write is lost (`outcome_unknown`), others are handed out again
+    reported by a worker    adopted, so that it does not run twice
+    on no member            certainly never started: dispatched again, writes included
+    anything else           in doubt: a write is lost (`outcome_unknown`), others are dispatched again
 
-"Had by none" is a proof only if every report was one: a member that could not be asked, one that has restarted since it
-was last accepted (what it had before is gone, and may have run), and a member that was removed while the attempt was
-ACTIVE each leave a doubt. One that a drill has kept from writes leaves none about these.
+"On no member" is proven only if all reports are complete. Doubt remains if a member was unreachable, has restarted
+since it was last accepted (its earlier attempts may have run), or was removed while the attempt was ACTIVE. A member on
+which a drill has blocked writes raises no doubt about writes.
 """
 
 from __future__ import annotations
@@ -25,13 +25,15 @@ from node.coordinator.state.state import AttemptKey
 
 @dataclass(frozen=True, slots=True)
 class TakeoverVerdict:
-    """What becomes of the attempts that nobody reported."""
+    """The decision about the attempts that no worker has reported."""
 
-    not_running: list[ReadyAttempt] = field(default_factory=list)  # certainly not running
+    not_running: list[ReadyAttempt] = field(default_factory=list)
     in_doubt: list[ReadyAttempt] = field(default_factory=list)
 
     def above_window(self, write_window: int) -> set[AttemptKey]:
-        """Of those that go again, the writes that are more than the window: so many were granted for a slot."""
+        """Return the writes in `not_running` beyond each queue's write window. That many had been granted
+        for a slot.
+        """
         counts: Counter[str] = Counter()
         above = set()
         for ready in self.not_running:
@@ -44,7 +46,7 @@ class TakeoverVerdict:
 
 
 class TakeOver:
-    """Attempts in the air after a change of leader. Decided once; afterwards it holds nothing."""
+    """Holds the attempts whose location is unknown after a leader change. It decides once, and is then empty."""
 
     def __init__(
         self,
@@ -54,10 +56,11 @@ class TakeOver:
         doubt_before: float = float("-inf"),
         without_writes: Iterable[str] = (),
     ) -> None:
-        """`awaited`: members that are up. `provable`: the state knows who could have an attempt at all.
+        """Start waiting for the reports of the `awaited` members, which are those that are up.
 
-        Attempts that became ready before `doubt_before` (cluster time) may be with a member that was removed.
-        `without_writes`: members that are known to have none.
+        `provable` says whether the state knows every node that could have an attempt. Attempts that became ready before
+        cluster time `doubt_before` may be on a removed member. `without_writes` lists members that certainly run no
+        writes.
         """
         self._pending: dict[AttemptKey, ReadyAttempt] = {}
         self._awaited = set(awaited)
@@ -80,27 +83,27 @@ class TakeOver:
 
     @property
     def can_decide(self) -> bool:
-        """Has everybody reported, or is there nothing to ask for?"""
+        """Whether the decision is due: all members have reported, or no attempt is pending."""
         return not self.is_decided and (not self._awaited or not self._pending)
 
     def hold(self, ready: ReadyAttempt) -> None:
-        """This attempt may be with somebody."""
+        """Hold back an attempt that may be running on some worker."""
         assert not self.is_decided, "a new leader holds attempts before it hears reports"
         self._pending[key_of(ready)] = ready
 
     def take(self, key: AttemptKey) -> ReadyAttempt | None:
-        """A worker has it. None if it is not held (any more)."""
+        """Remove and return an attempt that a worker has reported, or None if it is not pending."""
         return self._pending.pop(key, None)
 
     def record_report(self, worker_id: str, *, continuous: bool) -> None:
-        """A member has told everything that it has. `continuous`: it lost nothing since it was last accepted."""
+        """Record a member's full report. `continuous` means that it has lost nothing since it was last accepted."""
         if worker_id in self._awaited:
             self._awaited.discard(worker_id)
             if not continuous:
                 self._restarted.add(worker_id)
 
     def decide(self) -> TakeoverVerdict:
-        """With what is known now. The caller acts on it."""
+        """Classify the pending attempts by the reports so far. The caller acts on the verdict."""
         unknown = self._awaited | self._restarted
         no_write_is_unknown = unknown <= self._without_writes
         pending = list(self._pending.values())

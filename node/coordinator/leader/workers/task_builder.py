@@ -1,4 +1,4 @@
-"""The task that an attempt becomes when it is handed out. Pure."""
+"""Builds the task that is sent to a worker for an attempt. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _ITEM: Final = codec.encode("item")
 
 
 def task_for(ready: ReadyAttempt, deadline_s: float | None, level: int = LEVEL) -> Task:
-    """Everything that a runner needs of this attempt beside the plan. `level` is that of the cluster."""
+    """Return everything that a runner needs for the attempt, except the plan. `level` is the cluster feature level."""
     x, scope, attempt = ready.execution, ready.scope, ready.attempt
     program = ready.program
     segment, path = attempt.segment, scope.path
@@ -66,7 +66,7 @@ def task_for(ready: ReadyAttempt, deadline_s: float | None, level: int = LEVEL) 
 
 
 def _breakpoint_overrides(program: Program, stop: BreakpointStop) -> tuple[TaskBreakpoints, dict[int, bytes]]:
-    """What people have given to steps at breakpoints."""
+    """Return the inputs and results that users have supplied for steps at breakpoints."""
     number = program.plan.step_ids.index
     places = {number(id): program.breakpoint_input_source(number(id)) for id in stop.inputs}
     edited = {step: place for step, place in places.items() if isinstance(place, int)}
@@ -76,12 +76,15 @@ def _breakpoint_overrides(program: Program, stop: BreakpointStop) -> tuple[TaskB
 
 
 def workflow_for_steps(x: Execution) -> str:
-    """Whose rights and names its steps have; "": it was sent along (sent_along.py)."""
+    """Return the workflow whose permissions and workload identity the steps have, or "" for an inline workflow.
+
+    See admission/inline_workflow.py.
+    """
     return "" if x.workflow_version is None else x.workflow_id.removesuffix(DRAFT_SUFFIX)
 
 
 def inputs_of(ready: ReadyAttempt) -> tuple[dict[int, bytes], bytes | None]:
-    """Results that an attempt gets, by step, and what it knows of its loop's round; as edited, if they are."""
+    """Return the step results and the loop context that the attempt receives, with any manual edit applied."""
     scope, attempt, program = ready.scope, ready.attempt, ready.program
     needs = program.needs[attempt.segment]
     inputs = results_for(ready, needs) if needs else {}
@@ -96,7 +99,7 @@ def inputs_of(ready: ReadyAttempt) -> tuple[dict[int, bytes], bytes | None]:
 
 
 def _with_item(item: bytes | None, edited: bytes) -> bytes | None:
-    """What a loop body knows of its round, with another item."""
+    """Return the loop context with its item replaced."""
     if item is None:
         return None
     fields = fields_of(item)
@@ -105,7 +108,7 @@ def _with_item(item: bytes | None, edited: bytes) -> bytes | None:
 
 
 def results_for(ready: ReadyAttempt, needs: Iterable[int]) -> dict[int, bytes]:
-    """Results that a segment needs: of its own scope, or of one around it."""
+    """Return the results of these steps, from the attempt's scope or an enclosing one."""
     x, scope = ready.execution, ready.scope
     if scope.body == 0:
         outputs = x.outputs

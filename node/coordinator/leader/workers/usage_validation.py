@@ -1,4 +1,4 @@
-"""What is believed of the usage that a runner reports."""
+"""Clamps the usage that a runner reports to what its node can have used."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ from node.language.messages import Usage
 from node.language.policies.resources import NAME, meter_amount_max, meters_max
 
 _LEEWAY_US: Final = 1_000_000
-"""Clocks of two machines, and the steps by which processor time is counted."""
+"""Tolerance for the clocks of two machines, and for the granularity of CPU time accounting."""
 
 
 def clamp_usage(usage: Usage, worker: Worker | None, elapsed_us: int, *, supports_meters: bool) -> Usage:
-    """No more than its node has, in the time for which it was there; `has_level`: the log may have meters."""
+    """Limit the usage to the node's capacity over the elapsed time, and drop invalid meters.
+
+    `supports_meters` says whether the cluster feature level allows meters in the log.
+    """
     if usage.meters or usage.occupied:
         meters = {
             name: amount

@@ -1,9 +1,14 @@
-"""A new execution from any event of another, and the forecast of what that will do: one computation makes both. Pure.
+"""Forks an execution at any event, and forecasts what the fork will do. One pure computation produces both.
 
-`job.py` is what the leader asks. `past.py` reads what the origin had behind it, by the ids of its steps; `flows.py`
-says which steps of two definitions mean the same; `keeping.py` lays what may be kept into the scopes of the new plan,
-and `shared.py` finds the variables that go with it; `forecast.py` tells people, and `sent.py` which writes the origin
-has sent too. How the run rule goes on from such a record is in node/coordinator/run/brought.py.
+Start with `job.py`, the leader's entry point. The execution that is forked is called the source.
 
-Stored values are copied as they are. One is opened only to see which port it takes.
+- `source_progress.py` reads what the source had completed, by step ID.
+- `graph.py` finds which steps of two definitions are equivalent.
+- `result_reuse.py` places the reusable results in the scopes of the new plan.
+- `shared_state.py` finds the matching variables.
+- `forecast.py` describes the fork to the user.
+- `started_steps.py` finds the writes that the source may already have sent.
+
+node/coordinator/run/interventions/fork_state.py continues from the resulting record. Stored values are copied
+unchanged. A result is decrypted only to find which port it takes.
 """

@@ -1,4 +1,4 @@
-"""What a fork will keep and run, for people: read from the very record that it would begin with."""
+"""Describes what a fork will reuse and run, based on the exact record that it would start from."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from node.language.messages import SegmentPlan
 from node.language.v2.plan import ITEM
 
 forecast_items_max: Final = 1000
-"""Of each list; the counts are whole."""
-_NAMED_MAX: Final = 8  # in one sentence
+"""The length limit of each list. The counts are not truncated."""
+_NAMED_MAX: Final = 8  # names in one sentence
 _CHILD: Final = "sub_workflow"
 
 
 class ForkOverrides(NamedTuple):
-    """What a kept result may have read of the origin's, and the fork has otherwise."""
+    """The inputs and results that the fork overrides. A reused result may have read their old values."""
 
     inputs: Collection[str]
     results: Collection[StepInRound]
@@ -41,7 +41,7 @@ def forecast_of(
     changes: ForkOverrides,
     notes: Sequence[str],
 ) -> ForkPreview:
-    """`notes`: further lines."""
+    """Build the forecast of a fork. `notes` are extra lines for its summary."""
     stale_reads, started = _StaleReadFinder(flow, changes), steps_started_in(timeline)
     unrecorded = unrecorded_loop_steps(timeline)
     kept = [
@@ -77,7 +77,7 @@ def forecast_of(
 
 
 class _StaleReadFinder:
-    """Which of the changes each step reads itself."""
+    """Finds the overridden values that each step reads directly."""
 
     def __init__(self, flow: DefinitionGraph, changes: ForkOverrides) -> None:
         self._flow, self._changes = flow, changes
@@ -101,7 +101,7 @@ class _StaleReadFinder:
 
 
 class _RemainingSteps:
-    """Rounds that nobody knows yet, and reminders, are taken to be those of the origin."""
+    """Lists the steps that a fork will run. Reminders and unknown rounds are assumed to match the source."""
 
     def __init__(
         self, flow: DefinitionGraph, started: Collection[StepInRound], loops_before: Sequence[SpawnedLoop]
@@ -117,7 +117,7 @@ class _RemainingSteps:
                 self._rounds.setdefault((loop, path[:depth]), set()).add(path[depth])
 
     def steps(self, scope: LoopBody, *, is_certain: bool) -> Iterator[UpcomingStep]:
-        """All that is not settled in a scope."""
+        """Yield the steps of a scope that are not settled."""
         flow, program = self._flow, self._flow.program
         sure = {flow.ids[step] for step in scope.outputs} if program.level == 1 else {ITEM}
         for segment in flow.scopes.get(scope.body, ()):
@@ -137,7 +137,7 @@ class _RemainingSteps:
                 ):
                     sure.add(id)
                 certain = is_certain and id in sure
-                is_over = brought is not None and brought.resume is not None  # nobody is reminded of it
+                is_over = brought is not None and brought.resume is not None  # no reminders are sent
                 if step == segment.steps[0] and segment.body is not None and not is_over:
                     yield from self._loop(scope, segment, segment.body)
                 yield UpcomingStep(id, scope.path, certain, certain or (id, scope.path) in self._begun)
@@ -217,5 +217,5 @@ def _join_names(names: list[str], last: str = " and ") -> str:
 
 
 def describe_changed_steps(ids: list[str]) -> str:
-    """A further line."""
+    """Return a summary line that lists new or changed steps."""
     return f"{_join_names(ids)} {'is' if len(ids) == 1 else 'are'} new or changed in this definition"

@@ -1,4 +1,4 @@
-"""A definition by the ids of its steps, and where two of them begin to differ."""
+"""Indexes a definition by step ID, and finds where two definitions diverge."""
 
 from __future__ import annotations
 
@@ -18,25 +18,29 @@ from node.language.v2.plan import context_names, fields_read
 
 Path = tuple[int, ...]
 StepInRound = tuple[str, Path]
-"""The id of a step, and its round."""
+"""A step ID and the path of its round."""
 
 _NAMED: Final = re.compile(r"(.+?)((?:\[[0-9]{1,9}\])+)", re.DOTALL)
 _OWN_STATE: Final = frozenset({"accumulator", "cache", "counter"})
 
 
 def format_step_in_round(place: StepInRound) -> str:
-    """`discount[2]`."""
+    """Format a step and its round, as in `discount[2]`."""
     return place[0] + "".join([f"[{index}]" for index in place[1]])
 
 
 def parse_step_in_round(name: str, ids: Collection[str]) -> StepInRound:
-    """The other way. An id may have brackets of its own."""
+    """Parse a name such as `discount[2]`. A step ID may itself contain brackets."""
     found = None if name in ids else _NAMED.fullmatch(name)
     return (name, ()) if found is None else (found[1], tuple(map(int, found[2][1:-1].split("]["))))
 
 
 class DefinitionGraph:
-    """Numbers and segments are those of `program`: a process that lacks some step types cuts `plan` otherwise."""
+    """A definition indexed by step ID.
+
+    Step numbers and segments come from `program`, because a process that lacks some step types segments `plan`
+    differently.
+    """
 
     def __init__(self, program: Program, plan: Plan) -> None:
         self.program, self.plan = program, plan
@@ -45,13 +49,13 @@ class DefinitionGraph:
         self.steps = {step.id: step for step in plan.steps}
         self.segment_of = {self.ids[step]: each for each in program.segments for step in each.steps}
         self.scopes: dict[int, list[SegmentPlan]] = {}
-        """The segments of each; every one stands behind those that it waits for."""
+        """The segments of each scope, in topological order."""
         for segment in program.segments:
             self.scopes.setdefault(segment.scope, []).append(segment)
 
     @cached_property
     def ports(self) -> dict[int, str | None]:
-        """Of the edges that can activate a segment, at language level 2. None is the unnamed one."""
+        """The port of each edge that can activate a segment, in language version 2. None is the unnamed port."""
         found: dict[int, str | None] = {}
         left: dict[tuple[int, int], list[str | None]] = {}
         for edge in self.program.plan.edges if self.program.level > 1 else ():
@@ -64,15 +68,15 @@ class DefinitionGraph:
         return found
 
     def ports_between(self, source: str, target: str) -> list[str | None]:
-        """In the order of the edges."""
+        """Return the ports of the edges from `source` to `target`, in edge order."""
         return [port for id, port in self.steps[target].sources if id == source]
 
     def loop_in(self, segment: SegmentPlan) -> int | None:
-        """The body of its first step, if that is a loop."""
+        """Return the body of the segment's first step, if that step is a loop."""
         return None if segment.body in self.program.reminders else segment.body
 
     def enclosing_loops(self, id: str) -> list[str]:
-        """Outermost first: one for each number in its path."""
+        """Return the loops that enclose a step, outermost first: one for each index in its path."""
         found, body = [], self.segment_of[id].scope
         while body:
             loop = self.program.segments[self.program.loop_of[body]]
@@ -81,16 +85,16 @@ class DefinitionGraph:
         return found[::-1]
 
     def effect_of(self, id: str) -> str:
-        """That of its task, if it stands for that."""
+        """Return the effect of the step's task if it is the main step, and "pure" otherwise."""
         segment = self.segment_of[id]
         return segment.effect if id == self.main_step(segment) else "pure"
 
     def main_step(self, segment: SegmentPlan) -> str:
-        """The one that an attempt stands for: that waits, or has the effect."""
+        """Return the step that represents an attempt: the one that waits or has the side effect."""
         return self.ids[segment.steps[0 if segment.effect == "wait" else -1]]
 
     def inputs_read(self, id: str) -> set[str] | None:
-        """Names of the execution's inputs that a step may read; None: any."""
+        """Return the names of the execution inputs that a step may read, or None if it may read any."""
         step = self.steps[id]
         if self.program.level == 1:
             return fields_read(canonical_step_data(self.plan, step).replace('"context_', '"'), "context")
@@ -103,7 +107,7 @@ class DefinitionGraph:
         return found
 
     def results_read(self, id: str) -> set[str]:
-        """Steps that feed it, or that it names."""
+        """Return the steps whose results this step receives by an edge or references by name."""
         step = self.steps[id]
         found = {source for source, _ in step.sources if source in self.steps}
         if self.program.level == 1:
@@ -117,7 +121,9 @@ class DefinitionGraph:
 
     @cached_property
     def state_uses(self) -> list[tuple[str, StateUse]]:
-        """With the id of each. At language level 1 a step may read whatever its data names."""
+        """The shared-state uses, each with its step ID. In language version 1, any name in a step's data counts as
+        read.
+        """
         if self.program.level > 1:
             return [(self.plan.steps[use.step].id, use) for use in self.plan.state_uses]
         changes = {id: self._changed_at_level_1(id) for id in self.ids}
@@ -141,17 +147,17 @@ class DefinitionGraph:
 
 
 class DefinitionDifferences(NamedTuple):
-    """In steps of the new definition."""
+    """The differences between two definitions, as step IDs of the new one."""
 
-    own: list[str]  # that are new, or mean something else
-    steps: set[str]  # these, and all that comes after one of them: nothing of it is kept
-    bodies: set[str]  # loops with one of those inside: their rounds are kept as far as they are the same
+    own: list[str]  # new or changed steps
+    steps: set[str]  # those and all downstream steps; their results are not reused
+    bodies: set[str]  # Loops that contain such a step. The unchanged parts of their rounds are reused.
 
 
 def compare_definitions(
     old: DefinitionGraph, new: DefinitionGraph, rerun: Collection[str] = ()
 ) -> DefinitionDifferences:
-    """`anew`: steps that are to run again though they are the same."""
+    """Return the steps that differ. `rerun` lists steps that must run again even if unchanged."""
     is_same = old.program.plan.hash == new.program.plan.hash
     own = [] if is_same else [id for id in new.ids if _step_signature(old, id) != _step_signature(new, id)]
     found = DefinitionDifferences(own, {*own, *rerun}, set())
@@ -161,7 +167,7 @@ def compare_definitions(
 
 
 def _step_signature(flow: DefinitionGraph, id: str) -> object:
-    """With what stands before it: its edges, the loops around it, who has changed the shared state that it reads."""
+    """Return a comparable form of a step, with its edges, enclosing loops and the writers of the state it reads."""
     if id not in flow.steps:
         return None
     step, level = flow.steps[id], flow.program.level
@@ -186,7 +192,7 @@ def _propagate(
     *,
     is_downstream: bool,
 ) -> bool:
-    """Along the edges of one scope. Does anything in it differ?"""
+    """Propagate differences along the edges of one scope. Return whether anything in it differs."""
     downstream: set[int] = set()
     for segment in new.scopes.get(body, ()):
         differs = is_downstream or segment.index in downstream
@@ -209,6 +215,6 @@ def _propagate(
 
 
 def _terminal_steps(flow: DefinitionGraph, loop: str) -> list[str]:
-    """The steps that give a round its result."""
+    """Return the steps that produce the result of a round."""
     body = flow.segment_of[loop].body if loop in flow.segment_of else None
     return [] if body is None else [flow.ids[step] for step in flow.program.bodies[body].terminals]

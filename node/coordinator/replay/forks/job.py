@@ -1,4 +1,4 @@
-"""What the leader asks: the record of a fork, with its forecast. Whether the caller may have it, the leader judges."""
+"""Jobs that compute a fork's record and forecast. The leader decides whether the caller may create the fork."""
 
 from __future__ import annotations
 
@@ -48,17 +48,20 @@ _START_EVENTS: Final = frozenset(
 
 
 class PossibleApproval(Struct, frozen=True):
-    """A kept result that may stand for somebody's decision, and `what` is changed that it was not made for."""
+    """A reused result that may represent an approval. `what` names a change that the approver did not see."""
 
     step: str
     path: tuple[int, ...]
     value: Plain
     what: str
-    is_whole: bool  # its value tells all; else the history of the origin has to
+    is_whole: bool  # the value alone is conclusive; otherwise the source's history is needed
 
 
 class PreparedFork(Struct, frozen=True):
-    """For the leader alone: values are as they are stored. `inherited` is encoded; b"": it is too much."""
+    """A computed fork, for the leader only. Values are in their stored form.
+
+    `inherited` is encoded, or empty if it is too large.
+    """
 
     record: Plain
     inherited: Plain
@@ -67,8 +70,10 @@ class PreparedFork(Struct, frozen=True):
 
 
 class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
-    """Of the state after event `at`; without one, before `step` began in the round `path`. Raises NoSuchEvent,
-    NotRecorded, Conflict."""
+    """Computes a fork from the state after event `at`, or else from just before `step` started in the round `path`.
+
+    Raises `NoSuchEvent`, `NotRecorded` or `Conflict`.
+    """
 
     payload: bytes  # the definition of the fork, and its encoded plan
     control: bytes
@@ -77,9 +82,9 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
     step: str = ""
     path: tuple[int, ...] = ()
     results: dict[str, bytes] = msgspec.field(default_factory=dict)
-    has_inputs: bool = False  # somebody has given them; else they differ by new defaults at the most
-    entries_max: int = 100_000  # of its history; above that the rounds are left out
-    bytes_max: int = 1 << 24  # of record and `inherited` together
+    has_inputs: bool = False  # the caller supplied inputs; otherwise only new defaults can differ
+    entries_max: int = 100_000  # a longer history omits the rounds
+    bytes_max: int = 1 << 24  # for the record and `inherited` together
 
     def execute(self, reader: RecordingReader) -> PreparedFork:
         timeline = reader.timeline(self.id)
@@ -144,7 +149,7 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
 
 
 class ForecastForkJob(RecordingJob[ForkPreview], frozen=True, tag="ForecastRecord"):
-    """Of a fork from a step, which needs no recording. `record`: as `run.operations.forked` makes it."""
+    """Forecasts a fork from a step, which needs no recording. `record` is built by `run.operations.forked`."""
 
     record: bytes
     results: list[str]
@@ -163,7 +168,7 @@ class ForecastForkJob(RecordingJob[ForkPreview], frozen=True, tag="ForecastRecor
 
 
 class _GraphCache:
-    """Each definition is compiled once."""
+    """Compiles each definition only once."""
 
     def __init__(self, reader: RecordingReader, id: str) -> None:
         self._reader, self._id = reader, id
@@ -182,7 +187,7 @@ class _GraphCache:
 
 
 def _before_step(timeline: Timeline, place: StepInRound) -> int:
-    """The event before it began; for one that never did, that by which it became ready."""
+    """Return the event before the step started. If it never started, return the event that scheduled it."""
     ready = 0
     for event in timeline.events:
         if event.path == place[1] and event.step == place[0] and event.type in _START_EVENTS:
@@ -197,7 +202,10 @@ def _before_step(timeline: Timeline, place: StepInRound) -> int:
 
 
 def _changed_inputs(reader: RecordingReader, old: bytes | None, new: bytes | None) -> list[str]:
-    """Their names. Marked ones are not opened for this: they count as changed unless their bytes are the same."""
+    """Return the names of the inputs that differ.
+
+    Classified inputs are not decrypted. They count as changed unless their bytes are identical.
+    """
     before, after = [dict((fields_of(each) if each else None) or ()) for each in (old, new)]
 
     def differs(one: bytes | None, other: bytes | None) -> bool:
@@ -223,7 +231,11 @@ def _changed_inputs(reader: RecordingReader, old: bytes | None, new: bytes | Non
 def _reuse_with_shared_state(
     flow: DefinitionGraph, past: SourceProgress, options: ReuseOptions, reader: RecordingReader
 ) -> tuple[ResultReuse, list[SharedStateUpdate]]:
-    """A step whose change of the shared state is not known runs again, unless more than computing would follow."""
+    """Select the results to reuse, and the shared state that matches them.
+
+    A step whose change to the shared state is unknown runs again. Raises `Conflict` if that would also rerun a step
+    that is not pure.
+    """
     reuse = ResultReuse(flow, past, options, reader)
     rerun: list[str] = []
     while True:
@@ -283,7 +295,7 @@ def _check_given(
 
 
 def _approval_signals(past: SourceProgress, flow: DefinitionGraph, payload: bytes) -> list[str]:
-    """Unread signals that an approval may take: who may send them, and for what, was judged in the origin."""
+    """Return the unread signals that an approval may consume. They were authorized only for the source execution."""
     awaited = signal_steps_in(flow.program, payload)
     if awaited is None:
         return list(past.signals) if APPROVAL in flow.program.plan.step_types else []
@@ -295,7 +307,7 @@ def _approval_signals(past: SourceProgress, flow: DefinitionGraph, payload: byte
 
 
 def _inherited(reuse: ResultReuse, states: list[SharedStateUpdate]) -> InheritedValues:
-    """The record has the results of the root."""
+    """Build the inherited data. Root-scope values are omitted, because the record holds them."""
     settled = [
         each if each.path else replace(each, value=IN_RECORD)
         for each in reuse.settled.values()
@@ -307,7 +319,10 @@ def _inherited(reuse: ResultReuse, states: list[SharedStateUpdate]) -> Inherited
 def _possible_approvals(
     flow: DefinitionGraph, reuse: ResultReuse, given: dict[StepInRound, bytes], *, has_other_inputs: bool
 ) -> Iterator[PossibleApproval]:
-    """Decisions are made for the inputs, and for all results but those that follow them."""
+    """Yield the reused results that may be approvals affected by the overrides.
+
+    An approval covers the inputs and every result that is not downstream of it.
+    """
     if not (given or has_other_inputs):
         return
     values = {place: each.value for place, each in reuse.settled.items() if each.value and place not in given}
@@ -330,7 +345,7 @@ def _possible_approvals(
 
 
 def _follows(flow: DefinitionGraph, later: StepInRound, earlier: StepInRound) -> bool:
-    """Seen from the innermost round that both are in."""
+    """Return whether `later` is downstream of `earlier` in the innermost round that contains both."""
     ours, theirs = [[*flow.enclosing_loops(id), id] for id, _ in (later, earlier)]
     for depth, (one, other) in enumerate(zip(ours, theirs, strict=False)):
         if one != other:

@@ -1,5 +1,8 @@
-"""The run rule, played through under the new plan with the results that may be kept: what is done or skipped in the
-root and in each round, and what the steps behind that begin with. The same for an unchanged definition."""
+"""Simulates the run rule on a fork's plan, using the results that can be reused.
+
+This determines which steps are done or skipped in the root scope and in each round, and the state that downstream steps
+start from. An unchanged definition is handled in the same way.
+"""
 
 from __future__ import annotations
 
@@ -41,15 +44,15 @@ from node.values.encrypted_format import is_opaque
 
 
 class ReuseOptions(NamedTuple):
-    """What is to be otherwise than in the origin."""
+    """Describes how the fork differs from its source."""
 
     differences: DefinitionDifferences
     given: Mapping[StepInRound, bytes]
-    needs_reapproval: bool  # a decision that its approval had not taken yet was made for something else
+    needs_reapproval: bool  # a decision that an approval has not consumed yet was made for other data
 
 
 class ResultReuse:
-    """Making it is the computation. Raises Conflict."""
+    """The results that a fork reuses. The constructor computes them, and may raise `Conflict`."""
 
     def __init__(
         self, flow: DefinitionGraph, past: SourceProgress, options: ReuseOptions, reader: RecordingReader
@@ -57,12 +60,13 @@ class ResultReuse:
         self._flow, self._program, self._past, self._reader = flow, flow.program, past, reader
         self._differences, self._given, self._needs_reapproval = options
         self.settled: dict[StepInRound, SettledStep] = {}
-        """All that is kept or given, in the order in which it could have run."""
+        """All reused or supplied results, in an order in which they could have run."""
         self.spawned: list[SpawnedLoop] = []
         self.resumed: dict[StepInRound, bytes] = {}
-        """Outcomes of waits that were over, and that their steps have yet to take."""
+        """The outcomes of finished waits that their steps have not consumed yet."""
         self.journal: list[JournalEntry] = []
-        self._altered: set[StepInRound] = set()  # of the root: given, or skipped though it had run
+        # root steps that were overridden, or that ran but are now skipped
+        self._altered: set[StepInRound] = set()
         self._given_in = {enclosing for place in self._given for enclosing in self._enclosing_rounds(place)}
         self._known_rounds = {
             enclosing
@@ -73,7 +77,7 @@ class ResultReuse:
         self.root = self._scope(0, ())
 
     def _enclosing_rounds(self, place: StepInRound) -> list[StepInRound]:
-        """Each by its loop, and its own path."""
+        """Return the rounds that enclose a step, each as its loop and its own path."""
         id, path = place
         loops = self._flow.enclosing_loops(id) if path and id in self._flow.numbers else []
         return [(loop, path[: depth + 1]) for depth, loop in enumerate(loops[: len(path)])]
@@ -92,7 +96,7 @@ class ResultReuse:
     # ---- segments ---------------------------------------------------------------------------------------------
 
     def _settle(self, scope: LoopBody, segment: SegmentPlan) -> bool:
-        """One that waits for no other. False: something of it is to run."""
+        """Settle a segment whose predecessors are settled. Return False if any of its steps must run."""
         at, local = segment.index, self._program.local[segment.index]
         if self._program.flow_in[at] and not scope.phases[local] & LIVE:
             scope.phases[local] = SegmentPhase.SKIPPED
@@ -118,7 +122,7 @@ class ResultReuse:
         return True
 
     def _is_reached(self, scope: LoopBody, segment: SegmentPlan, count: int) -> bool | None:
-        """Of the step at this place in the segment. None: its runner is to find out."""
+        """Return whether the step at index `count` of the segment is reached, or None if its runner must decide."""
         flow = self._flow
         id = flow.ids[segment.steps[count]]
         sources = flow.steps[id].sources
@@ -138,7 +142,7 @@ class ResultReuse:
         )
 
     def _value(self, scope: LoopBody, segment: SegmentPlan, count: int) -> bytes | None:
-        """None: it runs."""
+        """Return the step's reused or supplied result, or None if the step must run."""
         ids = self._flow.ids
         id, _ = place = ids[segment.steps[count]], scope.path
         if place in self._given:
@@ -156,10 +160,10 @@ class ResultReuse:
         return value if body is None else self._loop(scope, segment, body, value)
 
     def _leave_open(self, scope: LoopBody, segment: SegmentPlan, count: int) -> None:
-        """So many of its steps are settled."""
+        """Leave a segment to be run, with its first `count` steps settled."""
         flow = self._flow
         while count and segment.steps[count - 1] not in scope.outputs:
-            count -= 1  # a task goes on behind the last result that it gets
+            count -= 1  # a task resumes after the last result that it receives
             del self.settled[flow.ids[segment.steps[count]], scope.path]
         if count:
             self._append_journal_entry(scope, segment, segment.steps[:count])
@@ -182,7 +186,7 @@ class ResultReuse:
             scope.brought = (scope.brought or {}) | {segment.index: found}
 
     def _follow_edges(self, scope: LoopBody, segment: SegmentPlan) -> None:
-        """With what `resolving.reopen` needs to come to the same."""
+        """Activate the segment's outgoing edges, and record the choices so that `reopen` can repeat them."""
         program, id = self._program, self._program.last_steps[segment.index]
         value, chosen = scope.outputs.get(segment.steps[-1]), scope.chosen
         assert chosen is not None
@@ -204,7 +208,7 @@ class ResultReuse:
                     chosen.append(edge.number)
 
     def _takes_port(self, place: StepInRound, port: str | None) -> bool:
-        """Does a step that went well go on by this port?"""
+        """Return whether a successful step continues through this port."""
         if port is None or (port == ERROR_PORT and self._program.level > 1):
             return port is None
         known = self.settled[place]
@@ -226,7 +230,7 @@ class ResultReuse:
     # ---- loops ------------------------------------------------------------------------------------------------
 
     def _loop(self, scope: LoopBody, segment: SegmentPlan, body: int, value: bytes | None) -> bytes | None:
-        """`value`: its result, if it had one. That stays unless one of its rounds comes out otherwise."""
+        """Reuse a loop's rounds. Return its earlier result `value`, or None if a round now has a different outcome."""
         id, path = place = self._flow.ids[segment.steps[0]], scope.path
         is_same = id not in self._differences.bodies
         kept: SavedLoopProgress | None = None
@@ -237,7 +241,7 @@ class ResultReuse:
                 JournalEntry(EntryKind.LOOP, self._past.time, segment.index, path, number=count)
             )
             kept, is_altered = self._rounds(each, body, is_same=is_same)
-            if is_altered or not is_same:  # further rounds of a `while_loop` had other items
+            if is_altered or not is_same:  # later rounds of a `while_loop` would have different items
                 value = None
                 break
         if value is not None and is_same:
@@ -247,7 +251,7 @@ class ResultReuse:
         return None
 
     def _rounds(self, loop: SpawnedLoop, body: int, *, is_same: bool) -> tuple[SavedLoopProgress, bool]:
-        """With: has a given result changed what one of them comes to?"""
+        """Return the reusable rounds, and whether a supplied result changed the outcome of any of them."""
         spawn, ended = loop.spawn, self._past.ended.get((loop.step, loop.path))
         if ended is not None and (ended.first, len(ended.results)) != (loop.first, len(spawn.items)):
             ended = None
@@ -266,7 +270,7 @@ class ResultReuse:
                 kept.results[index] = ended.results[index]
                 if ended.results[index] == NIL and (ended.failed is None or index in ended.failed):
                     failed.append(index)
-                    if scope is not None and has_progress(scope):  # for another try of the loop
+                    if scope is not None and has_progress(scope):  # needed if the loop is retried
                         begun[index] = scope
             elif scope is not None:
                 is_altered = is_altered or has_given
@@ -285,7 +289,7 @@ class ResultReuse:
     # ---- the history ------------------------------------------------------------------------------------------
 
     def _append_journal_entry(self, scope: LoopBody, segment: SegmentPlan, steps: tuple[int, ...]) -> None:
-        """As the origin's has them, with their times; what they used is not counted again."""
+        """Add reused steps to the history with their original times. Their usage is not counted again."""
         ids, at, total_us = self._flow.ids, self._past.time, 0
         value = scope.outputs.get(steps[-1])
         error = handled_failure_in(ids[steps[-1]], value) if value and segment.error_edges else None
@@ -310,7 +314,7 @@ class ResultReuse:
 
 
 def handled_failure_in(id: str, value: bytes) -> StepError | None:
-    """Of a step whose result is a failure that was handled. The run rule writes that in clear."""
+    """Return the error if the step's result is a handled failure. The run rule stores those unencrypted."""
     try:
         decoded: Any = codec.decode(value) if b"failed_step" in value else None
     except codec.CodecError:

@@ -1,5 +1,7 @@
-"""Variables, context, counter and accumulator for a fork. Tasks report them whole, and only where something follows: so
-they are known between tasks, and nowhere else."""
+"""Selects the variables, context, counter and accumulator for a fork.
+
+A task reports them as a whole, and only if another task follows. They are therefore known only between tasks.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ from node.language.analysis.state_uses import first_state_dependency
 
 
 class UnreportedWrite(NamedTuple):
-    """A change that is in none of the reports, and a step that is to run and reads it."""
+    """A step whose shared-state change is in no report, and a step still to run that reads it."""
 
     writer: str
     reader: str
@@ -22,7 +24,11 @@ class UnreportedWrite(NamedTuple):
 def reusable_shared_states(
     flow: DefinitionGraph, past: SourceProgress, settled: Collection[str]
 ) -> list[SharedStateUpdate] | UnreportedWrite:
-    """The reports up to the last one that has nothing in it of steps that run again. `settled`: steps of the root."""
+    """Return the reported states, up to the last one that is unaffected by steps that run again.
+
+    `settled` lists the settled steps of the root scope. If a required change is in no report, an `UnreportedWrite` is
+    returned.
+    """
     remaining = [use for id, use in flow.state_uses if id not in settled]
     changes = {id: use for id, use in past.flow.state_uses if use.changes}
     read = {name for use in remaining for name in use.reads}

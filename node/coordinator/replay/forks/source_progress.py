@@ -1,5 +1,4 @@
-"""What an execution had behind it at one event, by the ids of its steps: read from the turns up to there, and from the
-state that they left."""
+"""Reads an execution's progress at one event, by step ID, from its turns so far and the state that they left."""
 
 from __future__ import annotations
 
@@ -48,8 +47,10 @@ _SOONEST_S: Final = 1e-3
 
 
 class RoundResults(NamedTuple):
-    """Of the rounds that a loop has asked for last. `results`: b"" where there is none. `failed` None: it is not known
-    which those are."""
+    """The results of the rounds that a loop requested most recently.
+
+    An empty entry in `results` means no result. `failed` is None if it is unknown which rounds failed.
+    """
 
     first: int
     results: list[bytes]
@@ -58,33 +59,33 @@ class RoundResults(NamedTuple):
 
 
 class SourceProgress:
-    """Owner of its tables; `at_event` and `of_record` fill them."""
+    """The progress of a fork's source execution. Create it with `at_event` or `of_record`."""
 
     def __init__(self, flow: DefinitionGraph, time: float) -> None:
         self.flow, self.time = flow, time
-        """Its definition then, and the cluster time."""
+        """The definition and the cluster time at the event."""
         self.settled: dict[StepInRound, SettledStep] = {}
         self.partial_results: dict[StepInRound, bytes] = {}
-        """Results of steps that only compute, in tasks that had not ended well."""
+        """The results of pure steps in tasks that had not succeeded."""
         self.failed: set[StepInRound] = set()
         self.spawned: dict[StepInRound, list[SpawnedLoop]] = {}
         self.ended: dict[StepInRound, RoundResults] = {}
         self.in_progress: dict[StepInRound, InheritedProgress] = {}
-        """By the step that an attempt stands for."""
+        """The state of unfinished attempts, by main step."""
         self.states: list[SharedStateUpdate] = []
         self.signals: dict[str, list[bytes]] = {}
         self.completed: dict[StepInRound, ExecutionEvent] = {}
 
     @classmethod
     def of_record(cls, x: Execution, flow: DefinitionGraph) -> SourceProgress:
-        """Of one without attempts."""
+        """Read the progress from a record that has no attempts."""
         past = cls(flow, x.created_at)
         past._read_settled(x, x, flow)
         return past
 
     @classmethod
     def at_event(cls, timeline: Timeline, at: int, flow_of: GraphLookup) -> SourceProgress:
-        """`at` is from 1 to `timeline.last`."""
+        """Read the progress after event `at`, which must be between 1 and `timeline.last`."""
         number = timeline.turn_of(at)
         turn = timeline.turns[number]
         past = cls(flow_of(turn.base.definition), turn.move.at)
@@ -113,7 +114,7 @@ class SourceProgress:
     # ---- turns ------------------------------------------------------------------------------------------------
 
     def _read_inherited(self, timeline: Timeline, flow_of: GraphLookup) -> None:
-        """A fork has what it was given."""
+        """Read what the source inherited, if it is itself a fork."""
         turn = timeline.turns[0]
         if not isinstance(turn.move, RecordSnapshot):
             return
@@ -131,7 +132,7 @@ class SourceProgress:
         self.states += inherited.states
 
     def _truncate_inherited(self, events: list[ExecutionEvent], at: int) -> None:
-        """Without what the history of a fork tells after this event."""
+        """Remove inherited progress that appears in the history after event `at`."""
         self.ended.clear()
         self.in_progress.clear()
         for event in reversed(events[at:]):
@@ -183,14 +184,14 @@ class SourceProgress:
         if known and is_continued:  # A retry of a finished loop may have computed items that never ran.
             spawn = replace(spawn, items=known[0].spawn.items)
         self.spawned[place] = [SpawnedLoop(*place, 0, spawn)]
-        if known and not is_continued:  # its rounds begin anew
+        if known and not is_continued:  # its rounds restart
             inside = frozenset(flow.program.steps_in(flow.segment_of[place[0]].body or 0))
             for table in (self.settled, self.partial_results, self.spawned, self.ended):
                 for each in [each for each in table if each[0] in inside and is_within(each[1], place[1])]:
                     del table[each]
 
     def _read_outcome(self, place: StepInRound, outcome: bytes) -> None:
-        """All rounds have ended: see run/loops.py."""
+        """Read the outcome of a loop whose rounds have all ended (see node/coordinator/run/lifecycle/loops.py)."""
         parts, known = items_of(outcome) or [], self.spawned.get(place)
         if len(parts) == 4 and known:
             error = None if parts[3] == NIL else StepError("", str(codec.decode(parts[3])), None)
@@ -201,7 +202,7 @@ class SourceProgress:
     def _read_unfinished_task(
         self, ran: AcceptedReport, flow: DefinitionGraph, completed: Collection[str | None]
     ) -> None:
-        """A wait that was over is not waited for again."""
+        """Read the completed steps of an unfinished task. A finished wait is not repeated."""
         for step, value in ran.result.outputs.items():
             if value and step < len(flow.ids) and (id := flow.ids[step]) in completed:
                 if flow.effect_of(id) == "pure":
@@ -218,7 +219,7 @@ class SourceProgress:
         outputs: dict[int, bytes],
         live: Collection[int] | None,
     ) -> None:
-        """`live` None: the segment is not done."""
+        """Record steps as settled. `live` is None if the segment is not done."""
         for step in steps:
             id, value = flow.ids[step], outputs.get(step)
             known = self.settled.get((id, path))
@@ -230,7 +231,10 @@ class SourceProgress:
     # ---- the state --------------------------------------------------------------------------------------------
 
     def _read_state(self, timeline: Timeline, last: int, flow_of: GraphLookup) -> None:
-        """An execution that ends stops its waits, and lets go of its signals: these are as they were before."""
+        """Read the state after turn `last`.
+
+        An ending execution cancels its waits and drops its signals, so these are read from just before the end.
+        """
         since = max(
             [at + 1 for at in range(last) if isinstance(timeline.turns[at].move, PriorRecord)], default=0
         )
@@ -245,13 +249,13 @@ class SourceProgress:
             for segment, attempt in scope.attempts.items():
                 self._read_attempt(flow, flow.program.segments[segment], scope.path, attempt, now)
         for turn in timeline.turns[number + 1 : last + 1]:
-            if turn.ran is not None and turn.ran.result.error is not None:  # it gets all its tries again
+            if turn.ran is not None and turn.ran.result.error is not None:  # its retry count is reset
                 place = flow.main_step(flow.program.segments[turn.ran.task.segment]), turn.ran.task.path
                 if place in self.in_progress:
                     self.in_progress[place] = InheritedProgress(edited=self.in_progress[place].edited)
 
     def _read_settled(self, x: Execution, scope: Scope, flow: DefinitionGraph) -> None:
-        """With what is kept in it of loops, and of its origin."""
+        """Read the settled steps of a scope, including retained loop rounds and inherited state."""
         chosen = frozenset(scope.chosen or ())
         for segment in flow.scopes.get(scope.body, ()):
             at = segment.index
@@ -276,7 +280,7 @@ class SourceProgress:
                     self._read_settled(x, body, flow)
 
     def _note_spawn(self, place: StepInRound, first: int, spawn: Spawn) -> None:
-        """Of a fork that has too much for its recording to begin with."""
+        """Record a loop's items if they are missing, as in a fork that inherited too much to record."""
         if not self.spawned.get(place):
             self.spawned[place] = [SpawnedLoop(*place, first, spawn)]
 
@@ -301,7 +305,7 @@ class SourceProgress:
             spawn = replace(spawn_of(loop), step=segment.steps[0])
             self._note_spawn(place, attempt.items_before, spawn)
             failed, results = set(loop.failed_at or ()), list(loop.results)
-            if loop.broken is not None:  # they were not tolerated
+            if loop.broken is not None:  # the failures were not tolerated
                 failed, results = set(), [b"" if at in failed else each for at, each in enumerate(results)]
             self.ended[place] = RoundResults(attempt.items_before, results, failed, loop.last_error)
         elif attempt.resume is not None and flow.loop_in(segment) is not None:
@@ -312,12 +316,12 @@ class SourceProgress:
 
 
 def is_within(path: Path, outer: Path) -> bool:
-    """Is it that round, or one inside it?"""
+    """Return whether `path` is the round `outer` or is nested in it."""
     return path[: len(outer)] == outer
 
 
 def _decisive_event(timeline: Timeline, number: int) -> int:
-    """The event from which a turn counts whole: what it tells after that, the run rule derives."""
+    """Return the event from which a turn counts as complete. The run rule derives the turn's later events."""
     turn = timeline.turns[number]
     for event in reversed(timeline.events[turn.first - 1 : turn.last]):
         if (
@@ -342,7 +346,7 @@ def _signals_of(x: Execution) -> dict[str, list[bytes]]:
 def _ports_taken(
     flow: DefinitionGraph, segment: SegmentPlan, step: int, outputs: dict[int, bytes], live: Collection[int]
 ) -> dict[str, bool]:
-    """As its runner has found."""
+    """Return which of the step's ports were taken, as its runner determined."""
     if flow.program.level == 1:
         return {}
     if step == segment.steps[-1]:

@@ -1,5 +1,7 @@
-"""What the origin has run, or may have, at any time: a write among it is one that a fork sends again. In doubt it
-counts."""
+"""Finds the steps that a fork's source ran at any time, to warn about writes that the fork would repeat.
+
+A step that may or may not have run is included.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +23,9 @@ _STARTED_EVENTS: Final = frozenset(
 
 
 def steps_started_in(timeline: Timeline) -> dict[StepInRound, int | None]:
-    """With the last event that tells so."""
+    """Map each started step to the last event that shows it, or to None if there is no such event."""
     found: dict[StepInRound, int | None] = {}
-    for turn in timeline.turns:  # of loops that are summed up the history tells nothing
+    for turn in timeline.turns:  # the history omits the rounds of summarized loops
         program = turn.base.definition.program
         ids = program.plan.step_ids
         if turn.ran is not None:
@@ -42,13 +44,15 @@ def steps_started_in(timeline: Timeline) -> dict[StepInRound, int | None]:
 
 
 def _has_started(event: ExecutionEvent) -> bool:
-    """A step that waits at a breakpoint has not."""
+    """Return whether the event shows that its step started. Pausing at a breakpoint does not count."""
     return event.type in _STARTED_EVENTS and not str(event.detail.get("waits_for")).startswith(BREAKPOINT)
 
 
 def unrecorded_loop_steps(timeline: Timeline) -> set[str]:
-    """Steps in loops of which neither history nor recording has all rounds: those that are summed up beyond its end,
-    and those of which a fork has only the result."""
+    """Return the steps of loops whose rounds are not all in the history or the recording.
+
+    These are loops summarized after the recording ends, and loops of which a fork inherited only the result.
+    """
     events, program = timeline.events, timeline.definition.program
     inherited: set[str | None] = set()
     if timeline.record.origin is not None:
@@ -70,7 +74,7 @@ def unrecorded_loop_steps(timeline: Timeline) -> set[str]:
 
 
 def inherited_loops(timeline: Timeline) -> list[SpawnedLoop]:
-    """Of an origin that is a fork: its history does not tell of rounds that had failed before it."""
+    """Return the loops that the source inherited as a fork. Its history omits rounds that failed before that fork."""
     first = timeline.turns[0].move if timeline.turns else None
     return (
         first.inherited.spawned if isinstance(first, RecordSnapshot) and first.inherited is not None else []
@@ -87,7 +91,7 @@ def _steps_without_outcome(x: Execution, program: Program) -> Iterator[StepInRou
 
 
 def _interrupted_steps(timeline: Timeline) -> list[StepInRound]:
-    """What ran when it was terminated; where the recording does not reach there, all that was ever ready."""
+    """Return the steps that were running at termination, or every scheduled step if the recording ends earlier."""
     if timeline.last < len(timeline.events):
         ready = [each for each in timeline.events if each.type == "step_scheduled"]
         return [(id, each.path) for each in ready for id in each.detail["steps"]]

@@ -1,9 +1,12 @@
-"""Where a value came from. Pure. `job.py` is what is asked, `lines.py` what is answered.
+"""Value lineage: traces where a value came from. Pure.
 
-The way goes from clue to clue (`clues.py`): from something that was read to the result, item or input that it is
-(`names.py`), from a result to what its step read for it (`results.py`, by the rules of `steps.py`), until something has
-made it rather than passed it on. That is a line, and `tree.py` goes on from each thing that it read. `outside.py` has
-what signals, requests and people have brought.
+Start with `job.py`. The response types are in `lines.py`. The search follows a chain of clues (`clues.py`) until it
+reaches something that produced the value instead of passing it on. That becomes one line of the response.
 
-Every value on the way is a recorded one. What is evaluated once more only says where to look.
+- `name_resolution.py` resolves a name that was read to a result, loop item or input.
+- `result_tracer.py` traces a result to the values that its step read, using `step_rules.py`.
+- `external_sources.py` describes values from signals, HTTP requests and users.
+- `tree.py` repeats the search for each value that a line read.
+
+All values come from the recording. Expressions are re-evaluated only to find where to look next.
 """

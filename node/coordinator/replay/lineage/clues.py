@@ -1,4 +1,4 @@
-"""What is known on the way to an origin."""
+"""The intermediate states of a lineage search, called clues, and helpers for them."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ from node.language.v2.lineage.traces import UNKNOWN, PathKey, ValuePath, ValueTr
 from node.language.values import Value
 
 VISITS_MAX: Final = 50_000
-"""Parts of an evaluation that are looked through for what one line has read."""
+"""The most trace nodes visited to find the values that one line read."""
 EXECUTIONS_MAX: Final = 12
-"""That one answer looks into: each is computed from its first move on."""
+"""The most executions that one response inspects. Each is played back from its first move."""
 UNRECORDED_NAMES: Final = frozenset({"now()", "link()", "secrets"})
-"""What is read, and not recorded."""
+"""Names that expressions can read, but whose values are not recorded."""
 _NAME: Final = re.compile(r"[A-Za-z_$][A-Za-z0-9_$]*")
 
 
 class ReadClue(NamedTuple):
-    """At a place this was read, and had that value."""
+    """A value that was read by the name `path` at a position."""
 
     inspector: ExecutionInspector
     position: ExecutionPosition
@@ -37,7 +37,7 @@ class ReadClue(NamedTuple):
 
 
 class ResultClue(NamedTuple):
-    """It is this part of a step's result."""
+    """A value that is the part `keys` of a step's result."""
 
     inspector: ExecutionInspector
     result: TimelineResult
@@ -46,12 +46,15 @@ class ResultClue(NamedTuple):
 
 
 ClueSources = Callable[[], Iterator["Clue | None"]]
-"""What something comes from; None: there is more than can be told."""
+"""A function that yields the sources of a value. It yields None if there are too many to list."""
 
 
 @dataclass(frozen=True, slots=True)
 class ResolvedClue:
-    """Here it was made: a line. `is_folded`: what is below it is shown only to who asks for this very line."""
+    """The point where a value was produced. It becomes one line of the response.
+
+    If `is_folded` is set, its sources are shown only when the lineage of this line itself is requested.
+    """
 
     execution: str
     name: str
@@ -73,14 +76,14 @@ Clue = ReadClue | ResultClue | ResolvedClue
 
 
 class InspectorCache:
-    """The executions that one job looks into."""
+    """Holds an inspector for each execution that one job reads."""
 
     def __init__(self, reader: RecordingReader, first: ExecutionInspector) -> None:
         self.reader = reader
         self._known = {id_of(first): first}
 
     def of(self, id: str) -> ExecutionInspector:
-        """Raises what `Reading.timeline` does, NotRecorded and TooLarge."""
+        """Return the execution's inspector. Raises `NotRecorded`, `TooLarge`, `NotFound` or `Forbidden`."""
         if id not in self._known:
             if len(self._known) >= EXECUTIONS_MAX:
                 raise TooLarge(f"one answer looks into {EXECUTIONS_MAX} executions; ask for this line")
@@ -95,14 +98,14 @@ def id_of(inspector: ExecutionInspector) -> str:
 
 
 def line_for_result(part: ResultClue) -> ResolvedClue:
-    """The line of a result, which has yet to say what made it."""
+    """Return the line for a result. The caller still has to set its kind and text."""
     result = part.result
     name = name_of(("node", result.step, *part.keys))
     return ResolvedClue(id_of(part.inspector), name, part.value, result.step, result.path, result.seq)
 
 
 def line_for_read(read: ReadClue) -> ResolvedClue:
-    """The same of what is known only where it was read."""
+    """Return the line for a value that is known only where it was read. The caller sets its kind and text."""
     position = read.position
     return ResolvedClue(
         id_of(read.inspector), name_of(read.path), read.value, position.step, position.path, position.seq
@@ -110,7 +113,7 @@ def line_for_read(read: ReadClue) -> ResolvedClue:
 
 
 def reads_of(inspector: ExecutionInspector, position: ExecutionPosition, trace: ValueTrace) -> ClueSources:
-    """What went into a trace that was made at a place."""
+    """Return the sources of a trace that was evaluated at the position."""
     return lambda: (
         None if each is None else ReadClue(inspector, position, each.path or (), each.value)
         for each in trace.iter_sources(VISITS_MAX)
@@ -118,7 +121,7 @@ def reads_of(inspector: ExecutionInspector, position: ExecutionPosition, trace: 
 
 
 def is_passed_on(trace: ValueTrace, value: Value) -> bool:
-    """Whether the value is what stands somewhere else, and nothing has chosen it."""
+    """Return whether the value was copied unchanged from elsewhere, without a condition selecting it."""
     return (
         trace.path is not None
         and trace.path[0] not in UNRECORDED_NAMES
@@ -128,7 +131,7 @@ def is_passed_on(trace: ValueTrace, value: Value) -> bool:
 
 
 def name_of(path: Iterable[PathKey]) -> str:
-    """As an expression."""
+    """Format a path as an expression."""
     root, *keys = path
     return str(root) + "".join(
         f".{key}" if type(key) is str and _NAME.fullmatch(key) else f"[{json.dumps(key, ensure_ascii=False)}]"
@@ -137,7 +140,7 @@ def name_of(path: Iterable[PathKey]) -> str:
 
 
 def part_of(value: Value, keys: Iterable[PathKey]) -> Value:
-    """UNKNOWN where it has no such part."""
+    """Return the part of the value at `keys`, or `UNKNOWN` if there is none."""
     for key in keys:
         value = value if isinstance(value, list | dict) else to_plain_value(value)
         if not has_part(value, key):
@@ -147,7 +150,7 @@ def part_of(value: Value, keys: Iterable[PathKey]) -> Value:
 
 
 def is_same_value(left: Value, right: Value) -> bool:
-    """As `==` of the language, but NaN is NaN, and what is not known is nothing else."""
+    """Compare like the language's `==`, except that NaN equals NaN and `UNKNOWN` equals nothing."""
     if left is UNKNOWN or right is UNKNOWN:
         return False
     if left is right or equal(left, right):

@@ -1,4 +1,4 @@
-"""What has come from outside, in words: signals, answers, and results that people gave."""
+"""Describes values from outside the execution: signals, HTTP responses and results supplied by users."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ _VISITS_MAX: Final = 1000
 
 
 def request_of(step_context: StepTraceContext) -> tuple[str, str]:
-    """Method and path of an `http` step. Never its query, user or secrets; as written, where it cannot be told."""
+    """Return the method and URL path of an `http` step, without the query, user or secrets.
+
+    If the URL cannot be determined, the path is returned as written in the definition.
+    """
     written, scope = str(step_context.data.get("url")), step_context.scope
     method = method_of({**step_context.data, "method": step_context.field("method").value})
     url = step_context.field("url")
@@ -43,7 +46,7 @@ def request_of(step_context: StepTraceContext) -> tuple[str, str]:
 
 
 def path_of(url: str) -> str:
-    """Of an address, or of its template."""
+    """Return the path of a URL or URL template."""
     if url.startswith("{{"):
         return url.partition("?")[0]
     path = uris.split(uris.redact_url(url, strict=True)).path
@@ -56,7 +59,7 @@ def _is_certain(trace: ValueTrace) -> bool:
 
 
 def as_signal(line: ResolvedClue, timeline: Timeline, result: TimelineResult) -> ResolvedClue:
-    """Of a step whose wait a signal has ended."""
+    """Describe the result of a step whose wait was ended by a signal."""
     ran = timeline.turns[result.turn].ran
     assert ran is not None, "it has run"
     began, name = _wait_of(timeline, result.turn)
@@ -64,7 +67,7 @@ def as_signal(line: ResolvedClue, timeline: Timeline, result: TimelineResult) ->
     taken = [at for at, each in signals if RECEIVED + each.payload == ran.task.resume]
     if len(taken) > 1:
         taken = [_consumed_signal(timeline, taken, began, result.turn)]
-    taken = taken or [at for at, _ in signals if at > began]  # the decisions of several were put together
+    taken = taken or [at for at, _ in signals if at > began]  # several decisions were combined
     if not taken:
         return line.described_as("signal", "a signal that came before this recording begins")
     sent = dict(signals)
@@ -81,7 +84,7 @@ def _signals(timeline: Timeline, until: int) -> Iterator[tuple[int, c.Signal]]:
 
 
 def _wait_of(timeline: Timeline, turn: int) -> tuple[int, str | None]:
-    """The turn in which the step of this one began to wait, and the name that it waited for."""
+    """Return the turn in which this turn's step started to wait, and the signal name that it waited for."""
     ended = _step_and_path(timeline.turns[turn])
     for at in range(turn - 1, -1, -1):
         ran = timeline.turns[at].ran
@@ -98,7 +101,7 @@ def _step_and_path(turn: TimelineTurn) -> tuple[str, tuple[int, ...]]:
 
 
 def _consumed_signal(timeline: Timeline, equal: list[int], began: int, ended: int) -> int:
-    """Which of several signals with the same name and payload the step has got."""
+    """Return the turn of the signal that the step consumed, among several with the same name and payload."""
     step, path = _step_and_path(timeline.turns[ended])
 
     def has_it(turn: int) -> bool:
@@ -111,7 +114,7 @@ def _consumed_signal(timeline: Timeline, equal: list[int], began: int, ended: in
         return attempt is not None and attempt.resume is not None
 
     early = bisect_right(equal, began)
-    if early and has_it(began):  # it was kept for the step: the oldest of those that were
+    if early and has_it(began):  # the step took the oldest buffered signal
         signal = dict(_signals(timeline, began))[equal[0]]
         buffered = (timeline.after(began - 1).signals or {}).get(signal.name, []).count(signal.payload)
         return equal[max(early - max(buffered, 1), 0)]
@@ -119,7 +122,7 @@ def _consumed_signal(timeline: Timeline, equal: list[int], began: int, ended: in
 
 
 def as_given(line: ResolvedClue, timeline: Timeline, result: TimelineResult) -> ResolvedClue | None:
-    """Where the history says that a person has given this result."""
+    """Describe a result that a user supplied, or return None if no user did."""
     turn, name = timeline.turns[result.turn], result.step + "".join(f"[{index}]" for index in result.path)
     for event in timeline.events[turn.first - 1 : turn.last]:
         if event.type == "execution_forked" and name in event.detail.get("given", ()):

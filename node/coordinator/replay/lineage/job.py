@@ -1,4 +1,4 @@
-"""The job behind `POST /v1/executions/{id}/origin`."""
+"""The job that serves `POST /v1/executions/{id}/origin`."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from node.language.v2.lineage.tracer import TracingScope
 
 
 class LineageJob(RecordingJob[ValueLineage], frozen=True, tag="FindOrigin"):
-    """Where the value came from that `expression` has at an event."""
+    """Traces the lineage of the value that `expression` has at an event."""
 
     expression: str
     at: int | None = None  # None: the last event that can be shown
     path: tuple[int, ...] | None = None  # None: the event's own round
-    step: str | None = None  # whose `input` it sees
+    step: str | None = None  # the step that provides `input`
 
     def execute(self, reader: RecordingReader) -> ValueLineage:
-        """Raises what `Evaluate` does."""
+        """Compute the lineage. Raises the same errors as `EvaluateJob`."""
         expression = compile_request_expression(self.expression)
         inspector = ExecutionInspector(reader, self.id)
         position = inspector.position(self.at, self.path, self.step, expression.nodes)

@@ -1,4 +1,4 @@
-"""An origin as it is answered: a tree of lines, as a list."""
+"""The lineage response: a tree of lines, flattened into a list."""
 
 from __future__ import annotations
 
@@ -9,46 +9,48 @@ from msgspec import Struct
 from node.values.fields import BigValue
 
 LineageKind = Literal[
-    "expression",  # computed; below it is what it read
-    "step",  # made by a step that has no expression for it; below it is what the step got
-    "python",  # likewise, by code: a Python step, or one of a package
-    "input",  # of the execution; of a child, below it is what its parent has read for it
+    "expression",  # computed; its children are the values that it read
+    "step",  # produced by a step without an expression; its children are the step's inputs
+    "python",  # like "step", for a Python or package step
+    "input",  # an execution input; for a child execution, traced into the parent
     "signal",
-    "answer",  # from outside; below it is what the request was made of
-    "constant",  # of the definition
-    "given",  # by a person, in place of a step's result
-    "edited",  # a person's input for a dead letter; below it is what it replaced
+    "answer",  # an external response; its children are the inputs of the request
+    "constant",  # a literal in the definition
+    "given",  # supplied by a user in place of a step's result
+    "edited",  # a dead letter's edited input; its child is the replaced value
     "error",  # a failure that was handled
-    "child",  # the output of another execution; below it is its origin there
-    "kept",  # brought by a fork or a migration; below it is its origin in the execution that was forked
+    "child",  # the output of a child execution; traced into that execution
+    "kept",  # carried over by a fork or migration; traced into the fork's source
     "runtime",  # the clock, an id, the number of a round
-    "secret",  # never with a value
+    "secret",  # never has a value
     "unknown",  # `text` says why
 ]
 
 
 class LineageLine(Struct):
-    """One value, where it was made. `name` is an expression that gives `value` in `execution` at `event`, in the round
-    `path`, as `step` sees it."""
+    """One value, at the point where it was produced.
 
-    parent: int  # the place in `Origin.lines` of the line that comes from it; -1: it is the first
+    `name` is an expression that evaluates to `value` in `execution` at `event`, in the round `path`, as seen by `step`.
+    """
+
+    parent: int  # index of the line that is derived from this one; -1 for the root
     name: str
-    value: BigValue | None  # None: it is not known, or too big to be shown
+    value: BigValue | None  # None if unknown or too large to show
     kind: LineageKind
-    text: str  # for people: the expression, or `answer of GET /baskets/7`
+    text: str  # display text: the expression, or `answer of GET /baskets/7`
     execution: str
     step: str | None
     path: tuple[int, ...]
     event: int
-    read_as: str = ""  # what the line above calls it, if not `name`: `item.total`
-    via: tuple[str, ...] = ()  # the last steps that have only passed it on, the nearest first
+    read_as: str = ""  # the parent line's name for it, such as `item.total`, if not `name`
+    via: tuple[str, ...] = ()  # the last steps that passed it on unchanged, nearest first
     came: int | None = None  # the event of the signal, or of the edit
-    more: bool = False  # a bound has cut short what is below it: ask for the origin of this line
-    again: bool = False  # it is unfolded at another line of this answer
+    more: bool = False  # its children are truncated; request this line's own lineage
+    again: bool = False  # it is expanded at another line of this response
 
 
 class ValueLineage(Struct, frozen=True):
-    """Of an expression at the event `at`. A line comes after its parent, and those of one parent are in their order."""
+    """The lineage of an expression at event `at`. Each line follows its parent, and siblings are in order."""
 
     at: int
     lines: list[LineageLine]

@@ -1,4 +1,4 @@
-"""From something that was read to what it is: a step's result, the item of a round, an input, a variable."""
+"""Resolves a name that was read to a step result, loop item, input or variable."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from node.language.values import Value
 
 
 def resolve_read(read: ReadClue, tracer: ResultTracer) -> Clue:
-    """The next clue."""
+    """Return the next clue for a value that was read."""
     inspector, position, (root, *rest), value = read
     keys = tuple(rest)
     if root == "input" or (root == "item" and position.round is None):
@@ -81,7 +81,7 @@ def _of_step(read: ReadClue, step: str, keys: ValuePath) -> Clue:
 
 
 def _edited(read: ReadClue, source: str, keys: ValuePath, tracer: ResultTracer) -> ResolvedClue | None:
-    """Where the step got a person's value in place of that."""
+    """Return a line if a user's edit replaced the step's input from `source`."""
     inspector, position = read.inspector, read.position
     edit = inspector.edit(position)
     if edit is None or edit.source != source:
@@ -139,7 +139,7 @@ def _input(read: ReadClue, tracer: ResultTracer) -> ResolvedClue:
 
 
 def _of_loop(read: ReadClue, tracer: ResultTracer) -> Clue:
-    """`loop.outer.item.total`, and the like."""
+    """Resolve a name under `loop`, such as `loop.outer.item.total`."""
     round, keys = read.position.round, read.path[1:]
     while round is not None and keys[:1] == ("outer",):
         round, keys = round.outer, keys[1:]
@@ -185,7 +185,7 @@ def _item(
 
 
 def _loop_position(inspector: ExecutionInspector, round: LoopRound) -> ExecutionPosition:
-    """As its step saw things when it asked for this round."""
+    """Return the position of the loop step when it requested this round."""
     runs = inspector.ledger.runs.get((round.outer, round.loop), [])
     before = bisect_right(runs, round.turn, key=lambda run: run.turn)
     run = runs[before - 1] if before else None
@@ -202,7 +202,7 @@ def _of_round(
     value: Value,
     tracer: ResultTracer,
 ) -> Clue:
-    """The result of a round of the loop `place.step`."""
+    """Return the clue for the result of one round of the loop `position.step`."""
     loop, path = position.step or "", (*position.path, number)
     found = tracer.round_result(inspector, position, path, keys, value)
     if found is not None:

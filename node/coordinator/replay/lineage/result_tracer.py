@@ -1,4 +1,4 @@
-"""From a part of a result to what made it: its step's expression, somebody outside, or another execution."""
+"""Traces part of a result to its source: the step's expression, an external party or another execution."""
 
 from __future__ import annotations
 
@@ -45,9 +45,9 @@ from node.language.v2.steps.http import READ_METHODS
 from node.language.values import Value
 
 _CHECKED_READS_MAX: Final = 100
-"""Of what a line has read: so many are looked at for a clock or a mask."""
+"""How many of a line's reads are checked for the clock or a mask."""
 _STATE_REFERENCE: Final = re.compile(r"\b(variables?|context|const)\.([A-Za-z_][A-Za-z0-9_]*)")
-"""As expressions and templates of level 1 name it."""
+"""Matches a shared-state reference in the expressions and templates of language version 1."""
 _CONSTANTS: Final = frozenset({"number", "text_input", "boolean_input", "date_input", "datetime_input"})
 _TEST_RUN_STEPS: Final[dict[str, tuple[LineageKind, str]]] = {
     GIVEN: ("given", "given to this trial: pinned, or computed before it began"),
@@ -57,7 +57,7 @@ _TEST_RUN_STEPS: Final[dict[str, tuple[LineageKind, str]]] = {
 
 
 class ResultTracer:
-    """Keeps what it has evaluated, for one job."""
+    """Traces step results, caching its evaluations for the duration of one job."""
 
     def __init__(self, inspectors: InspectorCache) -> None:
         self._inspectors = inspectors
@@ -67,7 +67,7 @@ class ResultTracer:
         self._by_place: dict[str, dict[tuple[str, tuple[int, ...]], list[TimelineResult]]] = {}
 
     def next_clue(self, part: ResultClue) -> Clue:
-        """The next clue."""
+        """Return the next clue for part of a result."""
         inspector, result, keys, value = part
         line = line_for_result(part)
         if not is_same_value(part_of(inspector.decrypt(result.value), keys), value):
@@ -112,7 +112,7 @@ class ResultTracer:
     def step_context(
         self, inspector: ExecutionInspector, position: ExecutionPosition, result: Value
     ) -> StepTraceContext:
-        """The step of a place, as it saw things there."""
+        """Return the position's step, together with the inputs and scope that it had there."""
         step = inspector.step(position)
         assert step is not None, "it has its definition"
         paths: list[ValuePath] = [
@@ -137,8 +137,10 @@ class ResultTracer:
         step_context: StepTraceContext,
         trace: ValueTrace | None,
     ) -> Clue:
-        """What a trace says of a line's value, as far as the recorded one bears that out. The line's text stands where
-        the trace has none."""
+        """Explain a line's value with a trace, as far as the recorded value confirms the trace.
+
+        The line's own text is used if the trace has none.
+        """
         if trace is None:
             return replace(
                 line, kind="step", below=reads_of(inspector, position, self._input_trace(step_context))
@@ -165,9 +167,8 @@ class ResultTracer:
             text += f" (the value is the recorded one: {unrecorded[0]} gives another each time)"
         elif trace.value is UNKNOWN and not unrecorded:
             text += " (it cannot be evaluated once more in full: it may have read more)"
-        elif (
-            not is_same and not unrecorded and not step_context.step.type.startswith("context_")
-        ):  # those convert
+        elif not is_same and not unrecorded and not step_context.step.type.startswith("context_"):
+            # context steps convert their values
             text += " (the value is the recorded one: evaluated once more, this gives another)"
         is_written = trace.text and any(
             trace.text in each.text or each.text in trace.text for each in _expressions_of(step_context.step)
@@ -176,7 +177,7 @@ class ResultTracer:
         return replace(line, kind=kind, text=text, below=reads_of(inspector, position, trace))
 
     def _input_trace(self, step_context: StepTraceContext, *, with_edges: bool = True) -> ValueTrace:
-        """All that its edges brought and its templates read."""
+        """Return a trace of all values that the step received by its edges or read in its templates."""
         read = [step_context.scope.trace_expression(each.text) for each in _expressions_of(step_context.step)]
         if self._inspectors.reader.masked and self._has_mask(_first_read(ValueTrace(None, "", read))):
             return _may_read(step_context, with_edges=with_edges)
@@ -284,7 +285,7 @@ class ResultTracer:
     def trace_child_input(
         self, child: ExecutionInspector, line: ResolvedClue, keys: ValuePath
     ) -> ResolvedClue:
-        """Of an input of a child. Raises what `Sights.of` does."""
+        """Trace an input of a child execution into its parent. Raises the errors of `InspectorCache.of`."""
         parent = child.timeline.record.parent
         assert parent is not None
         inspector = self._inspectors.of(parent.id)
@@ -335,7 +336,7 @@ class ResultTracer:
         keys: ValuePath,
         value: Value,
     ) -> ResultClue | None:
-        """The result of the last step of a round: here, or in the execution that it was kept from."""
+        """Find the result of a round's last step, in this execution or in one that it was forked from."""
         plan, step = inspector.plan(loop), inspector.step(loop)
         if plan is None or step is None:
             return None
@@ -354,7 +355,7 @@ class ResultTracer:
     def trace_inherited_item(
         self, inspector: ExecutionInspector, line: ResolvedClue, round: LoopRound, keys: ValuePath
     ) -> ResolvedClue:
-        """Of a loop that had begun when its execution was forked."""
+        """Trace an item of a loop that had already started when the execution was forked."""
         origin = inspector.timeline.record.origin or ""
         text = f"an item of {round.loop}, kept from execution {origin}"
         try:
@@ -374,7 +375,7 @@ class ResultTracer:
     def failure_in(
         self, inspector: ExecutionInspector, path: tuple[int, ...], loop: str
     ) -> ExecutionEvent | None:
-        """The last of a step in that round of a loop."""
+        """Return the last step failure in the given round of a loop."""
         program = inspector.timeline.definition.program
         bodies = [
             body
@@ -397,7 +398,7 @@ class ResultTracer:
         keys: ValuePath,
         value: Value,
     ) -> ResultClue | None:
-        """Of the first of these steps that has had this value in its result."""
+        """Return a clue for the first of these steps whose result had `value` at `keys`."""
         if id_of(inspector) not in self._by_place:
             places = self._by_place[id_of(inspector)] = {}
             for result in inspector.timeline.results:
@@ -420,7 +421,7 @@ def _first_read(trace: ValueTrace) -> list[ValueTrace]:
 
 
 def _may_read(step_context: StepTraceContext, *, with_edges: bool = True) -> ValueTrace:
-    """Whatever its expressions name, evaluated or not."""
+    """Return a trace of every name in the step's expressions, whether or not it was evaluated."""
     expressions, scope = _expressions_of(step_context.step), step_context.scope
     found: list[ValueTrace] = list(step_context.inputs if with_edges else ())
     for name in sorted({name for each in expressions for name in each.nodes}):
@@ -433,7 +434,7 @@ def _may_read(step_context: StepTraceContext, *, with_edges: bool = True) -> Val
 
 
 def _expression_with_all_names(step: Step) -> CompiledExpression:
-    """An expression with all the names of a step's own: nothing else is opened for them."""
+    """Return an expression that lists all names that the step uses, so that only their values are decrypted."""
     expressions = _expressions_of(step)
     return compile_expression("input")._replace(
         names=frozenset(["input"]).union(*[e.names for e in expressions])
@@ -441,7 +442,7 @@ def _expression_with_all_names(step: Step) -> CompiledExpression:
 
 
 def _child_start_position(parent: ExecutionInspector, child: str) -> ExecutionPosition | None:
-    """As the step saw things that has started this child."""
+    """Return the position of the step that started this child execution."""
     for (round, step), children in parent.ledger.children.items():
         for seq in [seq for seq, id in children if id == child]:
             return ExecutionPosition(
@@ -451,7 +452,7 @@ def _child_start_position(parent: ExecutionInspector, child: str) -> ExecutionPo
 
 
 def _attempt_suffix(part: ResultClue) -> str:
-    """Which one has counted, if not the first."""
+    """Return a suffix that names the attempt which produced the result, or "" for the first attempt."""
     result, timeline = part.result, part.inspector.timeline
     event = timeline.events[min(result.seq, timeline.last) - 1]
     is_its_own = (event.step, event.path) == (result.step, result.path)

@@ -1,6 +1,6 @@
-"""How each built-in step of level 2 makes its result, field by field, of what it gets. Pure.
+"""Rules for how each built-in step of language version 2 derives its result fields from its inputs. Pure.
 
-A rule gives the trace of the whole result. What it says is held against the recorded value by whoever uses it.
+A rule returns the trace of the whole result. The caller verifies it against the recorded value.
 """
 
 from __future__ import annotations
@@ -27,14 +27,17 @@ from node.language.v2.steps.expression_steps import ARRAY_KEYS
 from node.language.values import Value
 
 ROUND: Final = "\0round"
-"""With a number, the result of that round of the step's loop; as the next, no expression can name it."""
+"""The path root for the result of a loop round, followed by its index. No expression can name it."""
 SHARED: Final = "\0shared"
-"""With `counter` or `accumulator`, what that was before the step."""
+"""The path root for the `counter` or `accumulator` before the step. No expression can name it."""
 _LEVELS_MAX: Final = 100
 
 
 class StepTraceContext(NamedTuple):
-    """One step as it ran. `inputs`: what its edges brought; `before`: the counter or accumulator, if it was set."""
+    """One run of a step, as input to a rule.
+
+    `inputs` holds the values from its edges. `before` is the previous counter or accumulator, if it was set.
+    """
 
     step: Step
     scope: TracingScope
@@ -52,20 +55,22 @@ class StepTraceContext(NamedTuple):
         return self.inputs[0] if self.inputs else ValueTrace(None)
 
     def field(self, name: str) -> ValueTrace:
-        """Of its data, filled in."""
+        """Return the trace of a data field, with its templates filled in."""
         return self.scope.trace_data(self.data.get(name))
 
     def settings(self) -> list[ValueTrace]:
-        """All fields of its data; for types none of which is an expression."""
+        """Return the traces of all data fields. Use this only for step types that have no expression fields."""
         return [self.field(name) for name in self.data if name != "label"]
 
     def element_trace(self, text: str, array: ValueTrace, index: int, **more: ValueTrace) -> ValueTrace:
-        """An expression as a step over an array evaluates it."""
+        """Trace an expression as an array step evaluates it for one element."""
         item, number = array.part(index), ValueTrace(float(index), "index")
         return self.scope.trace_expression(text, input=item, item=item, index=number, items=array, **more)
 
     def result_trace(self, text: str, reads: list[ValueTrace], **fields: ValueTrace) -> ValueTrace:
-        """Its result, an object: these fields are what their traces say, the others are computed of `reads`."""
+        """Return the trace of an object result. `fields` have their own traces, and other fields derive
+        from `reads`.
+        """
         result = self.result
 
         def part(key: PathKey) -> ValueTrace:
@@ -75,20 +80,23 @@ class StepTraceContext(NamedTuple):
 
 
 class TooManyElements(Exception):
-    """More elements than are followed one by one."""
+    """Raised when an array has too many elements to trace individually."""
 
 
 def trace_of(context: StepTraceContext) -> ValueTrace | None:
-    """None: there is no rule for this type, or it does not lead anywhere here; all that the step got counts."""
+    """Return the trace of a step's result.
+
+    Return None if the type has no rule or the rule fails. All inputs of the step then count as sources.
+    """
     rule = _RULES.get(context.step.type)
     try:
         return None if rule is None else rule(context)
     except (TooManyElements, ExpressionError, StepFailed, LookupError, TypeError, ValueError):
-        return None  # masks stand in for values, or what is computed anew differs
+        return None  # values are masked, or re-evaluation differs
 
 
 def items_of(context: StepTraceContext) -> ValueTrace:
-    """Of a `for_each`."""
+    """Return the trace of the items of a `for_each` step."""
     return _array(context.field("items") if "items" in context.data else context.input)
 
 
@@ -106,7 +114,7 @@ def _each(array: ValueTrace) -> list[ValueTrace]:
 
 
 def _lazily(value: Value, text: str, part: Callable[[int], ValueTrace], whole: ValueTrace) -> ValueTrace:
-    """An array whose elements are looked at only when somebody asks."""
+    """Return an array trace whose elements are traced on demand."""
     return (
         ValueTrace(value, text, parts=cache(lambda key: part(int(key))))
         if value
@@ -114,7 +122,7 @@ def _lazily(value: Value, text: str, part: Callable[[int], ValueTrace], whole: V
     )
 
 
-# --- values, and steps that pass one on -------------------------------------------------------------------
+# --- constants and pass-through steps -----------------------------------------------------------------------
 
 
 def _field_rule(name: str) -> Callable[[StepTraceContext], ValueTrace]:
@@ -122,7 +130,7 @@ def _field_rule(name: str) -> Callable[[StepTraceContext], ValueTrace]:
 
 
 def _wraps(context: StepTraceContext) -> ValueTrace:
-    """`value` is its input."""
+    """Trace a step that returns its input in the field `value`."""
     return context.result_trace("", context.settings(), value=context.input)
 
 
@@ -242,7 +250,10 @@ def _context(context: StepTraceContext) -> ValueTrace:
 def _by_element(
     context: StepTraceContext, array: ValueTrace, expression: str, *fields: str
 ) -> tuple[str, Callable[[int], ValueTrace]]:
-    """What a step computes of each element: by an expression of its data, or the first of `fields`, or nothing."""
+    """Return a description and a function that traces the value which a step computes for each element.
+
+    The value comes from the data field `expression`, or else the first of `fields`, or else is the element itself.
+    """
     text = context.data.get(expression)
     if text:
         return text, lambda index: context.element_trace(text, array, index)
@@ -282,7 +293,7 @@ def _reduce(context: StepTraceContext) -> ValueTrace:
 
 
 def _selection(context: StepTraceContext) -> ValueTrace:
-    """filter, partition and find."""
+    """Trace a `filter`, `partition` or `find` step."""
     array = _array(context.input)
     text, of = _by_element(context, array, "condition" if context.data.get("condition") else "expression")
     items, result = _each(array), context.result
@@ -348,7 +359,7 @@ def _group_by(context: StepTraceContext) -> ValueTrace:
 
 
 def _rearrangement(context: StepTraceContext) -> ValueTrace:
-    """Steps that do not look into elements run once more, on traces in place of these."""
+    """Trace a step that does not inspect its elements by running it again on their traces."""
     step, result = context.step, context.result
     data = {name: context.field(name) for name in context.data if name != "label"}
     array = _array(context.input)
@@ -372,7 +383,7 @@ def _rearrangement(context: StepTraceContext) -> ValueTrace:
 
 
 def _compact(context: StepTraceContext) -> ValueTrace:
-    """What is left out does not depend on its place: so each element is the next equal one."""
+    """Trace `compact`. Removal does not depend on position, so each output element is the next equal input."""
     array = _array(context.input)
     left = iter(_each(array))
     kept = [
@@ -450,7 +461,7 @@ _RULES: Final[Mapping[str, Callable[[StepTraceContext], ValueTrace | None]]] = {
     "while_loop": _while_loop,
 }
 OPAQUE_STEP_TYPES: Final = frozenset({"operation", "text_operation", "parse", "format", "fail"})
-"""Types without a rule, as no part of what they give is a part of what they get."""
+"""Step types that need no rule, because no part of their output is copied from their input."""
 EXTERNAL_STEP_TYPES: Final = frozenset({"http", "analytics", "sub_workflow", "task"})
-"""Those whose results are not made in the execution's language."""
+"""Step types whose results are not computed by the workflow language in this execution."""
 TRACED_STEP_TYPES: Final = frozenset(_RULES)

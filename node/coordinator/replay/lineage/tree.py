@@ -1,4 +1,4 @@
-"""Unfolds an origin line by line, the nearest first, within bounds. Nothing here calls itself."""
+"""Expands a lineage tree breadth-first, within limits and without recursion."""
 
 from __future__ import annotations
 
@@ -30,21 +30,21 @@ from node.language.v2.lineage.traces import UNKNOWN
 
 LINES_MAX: Final = 300
 DEPTH_MAX: Final = 16
-"""Lines below each other."""
+"""The maximum depth of the tree."""
 ROOT_CHILDREN_MAX: Final = 100
-"""Lines right below the first."""
+"""The most children of the root line."""
 CHILDREN_MAX: Final = 10
-"""Right below any other: who asks for that line gets the rest."""
+"""The most children of any other line. Request that line's own lineage to get the rest."""
 PASSES_MAX: Final = 20_000
-"""Results that one answer goes through, with those that only pass a value on."""
+"""The most results that one response traverses, including those that only pass a value on."""
 VIA_MAX: Final = 8
 TEXT_CHARS_MAX: Final = 400
 VALUE_SIZE_MAX: Final = 200
-"""Fields, elements and thousands of characters of a value in a line. The first one may have a hundred times as many."""
+"""The size limit of a line's value, in fields, elements and thousands of characters. The root gets 100 times more."""
 
 
 class LineageTreeBuilder:
-    """Used once."""
+    """Builds the lines of one response. An instance can be used only once."""
 
     def __init__(self, reader: RecordingReader, inspector: ExecutionInspector) -> None:
         self._reader = reader
@@ -53,7 +53,7 @@ class LineageTreeBuilder:
         self._passes = 0
 
     def lines(self, first: Clue, expression: str) -> list[LineageLine]:
-        """From the origin of what was asked on."""
+        """Return all lines, starting with the source of the requested expression."""
         found, via, more = self._follow(first)
         self._add(-1, found, expression, via, more=more)
         waiting, unfolded = deque([(0, found, 1)]), {_identity(found)}
@@ -80,7 +80,7 @@ class LineageTreeBuilder:
         return self._lines
 
     def _follow(self, clue: Clue) -> tuple[ResolvedClue, tuple[str, ...], bool]:
-        """Where it was made, the steps that have passed it on, and whether the way goes on."""
+        """Return where a value was produced, the steps that passed it on, and whether the search stopped early."""
         via: dict[str, None] = {}
         while not isinstance(clue, ResolvedClue):
             try:
@@ -97,7 +97,7 @@ class LineageTreeBuilder:
                 step, clue = clue.result.step, self._tracer.next_clue(clue)
                 if not isinstance(clue, ResolvedClue) and len(via) < VIA_MAX:
                     via[step] = None
-            except ThaiyyalError as error:  # a payload is gone, or a definition
+            except ThaiyyalError as error:  # a payload or definition is gone
                 line = line_for_result(clue) if isinstance(clue, ResultClue) else line_for_read(clue)  # type: ignore[arg-type]
                 clue = replace(line, kind="unknown", text=str(error))
         return clue, tuple(via), False

@@ -1,6 +1,8 @@
-"""The processes that answer jobs, and what the leader does for them.
+"""The subprocesses that run recording jobs, and the leader's code that manages them.
 
-`host.py` starts them and gives the turns; `conversation.py` is one job at one process, and `supplies.py` what that may
-have of the node. `serving.py` is the process itself, with `reading.py`, what a job uses there, and `timelines.py`, what
-stays for the next one.
+Start with `pool.py`, which starts the processes and assigns jobs to them. `job_session.py` runs one job on one process,
+and `data_provider.py` serves the job's requests for data.
+
+`serving.py` is the entry point of the subprocess. There, `reader.py` gives a job its data, and `timeline_cache.py`
+retains timelines for later jobs.
 """

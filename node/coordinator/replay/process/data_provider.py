@@ -1,4 +1,4 @@
-"""What a process may have of the leader for one job: of that job's tenant, and as its caller may see it."""
+"""Serves a job's data requests on the leader, restricted to its tenant and its caller's permissions."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 ProvidedData = tuple[Any, Sequence[Struct]]
-"""What is given, and its pieces."""
+"""A response and its pieces."""
 
 
 def _no_payload(name: bytes, tenant: str) -> AsyncIterator[bytes]:
@@ -34,7 +34,10 @@ def _no_payload(name: bytes, tenant: str) -> AsyncIterator[bytes]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobResources:
-    """What a node has beside its coordinator. `keys`: by tenant; `payload`: the chunks, by hash and tenant."""
+    """The node resources that jobs need besides the coordinator.
+
+    `keys` returns a tenant's keys. `payload` yields a payload's chunks, given its hash and tenant.
+    """
 
     keys: Callable[[str], m.JobKeys] = lambda tenant: m.JobKeys()
     payload: Callable[[bytes, str], AsyncIterator[bytes]] = _no_payload
@@ -43,22 +46,22 @@ class JobResources:
 
 
 class JobDataProvider:
-    """For one job, in a task that works for its caller."""
+    """Provides the data for one job. It must be used in a task that runs on behalf of the job's caller."""
 
     def __init__(
         self, coordinator: Coordinator, resources: JobResources, x: Execution, plan: ControlPlan
     ) -> None:
-        """`x`: the job's execution, as it was found for the caller."""
+        """Create a provider for `x`, the job's execution as it was looked up for the caller."""
         self._c = coordinator
         self._resources = resources
         self._found = x, plan
         self._tenant = x.tenant
         self._fetched = 0
         self.audited_reads: set[tuple[bytes, str]] = set()
-        """(row, class) of what the caller is recorded to have seen."""
+        """The (row, data class) pairs that the caller is recorded as having read."""
 
     async def provide(self, request: m.DataRequest) -> ProvidedData:
-        """Raises errors of node/errors.py."""
+        """Serve one request. Raises errors from node/errors.py."""
         if isinstance(request, m.SourceRequest):
             return await self._source(request)
         if isinstance(request, m.LanguageRequest):
@@ -80,7 +83,8 @@ class JobDataProvider:
         stores = self._c.stores
         x, plan = self._found if request.id == self._found[0].id else await self._c.live_or_ended(request.id)
         has_recording = x.recording != 0 and (request.has is None or await stores.has_recording(x.recording))
-        if not x.status:  # it may have moved meanwhile; from here to its record nothing waits
+        # It may have progressed meanwhile. Nothing is awaited between this lookup and encoding the record.
+        if not x.status:
             x, plan = await self._c.live_or_ended(request.id)
         record = encode_execution(x) if x.status else b""
         stamp = m.TimelineStamp(

@@ -1,4 +1,4 @@
-"""One job at one process: the node gives what that wants, and holds it to its time."""
+"""Runs one job on one process: serves its data requests and enforces its time limits."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _decode: Final = msgspec.msgpack.Decoder(m.FromProcess).decode
 
 
 class JobSession:
-    """The time of a job runs in two accounts: that of its timelines, and its own."""
+    """One job on one process. Computing timelines and running the job itself have separate time budgets."""
 
     def __init__(
         self,
@@ -35,19 +35,21 @@ class JobSession:
     ) -> None:
         self.job = job
         self.is_awaited = True
-        """Else it gets nothing more: only a timeline that it has begun is of use to anybody."""
+        """Whether the caller is still waiting. If not, requests are refused, and only a started timeline is
+        finished.
+        """
         self.computing_id = ""
         """The execution whose timeline is being computed."""
         self.took_s: dict[str, float] = {}
-        """What the timelines have taken that are computed, by execution."""
+        """The time that each completed timeline took, by execution ID."""
         self.own_since = asyncio.get_running_loop().time()
-        """Since when its own time would run, had it been in one piece."""
+        """The start of the job's own time budget, moved forward by the time spent on timelines."""
         self._until = until
         self._provider = provider
         self._on_inexact = on_inexact
 
     async def run(self, process: Process) -> m.JobFinished:
-        """Raises EOFError, ConnectionError, TooLarge; the process is then of no more use."""
+        """Run the job. Raises `EOFError`, `ConnectionError` or `TooLarge`, after which the process is unusable."""
         now = asyncio.get_running_loop().time
         kind = type(self.job)
         job = msgspec.Raw(msgspec.msgpack.encode(self.job))
@@ -102,7 +104,7 @@ class JobSession:
 
 
 def _coalesce(frames: Iterable[bytes]) -> Iterator[bytes]:
-    """Each write may wake the process."""
+    """Join small frames, because each write may wake the process."""
     waiting = b""
     for frame in frames:
         waiting += frame

@@ -1,24 +1,29 @@
-"""The bounds of computing moments."""
+"""Limits for the processes that run recording jobs."""
 
 from __future__ import annotations
 
 from typing import Final
 
 computations_max: Final = 2
-"""Processes, each with one job at a time."""
+"""The number of processes. Each runs one job at a time."""
 turn_s_max: Final = 2.0
-"""A job waits so long for one, and is then refused: whoever holds an arrow key asks faster than is answered."""
+"""How long a job waits for a process before it is rejected. Holding an arrow key sends requests faster than
+they run.
+"""
 waiting_max: Final = 64
 job_s_max: Final = 10.0
-"""Of one job, beside its timelines; then its process is killed. Nobody waits longer for timelines, either."""
+"""The run time of a job, excluding timelines, after which its process is killed.
+
+Callers also wait at most this long for timelines.
+"""
 timelines_s_max: Final = 120.0
-"""Of the timelines of one job. They go on being computed when whoever asked has been told to come back."""
+"""The time limit for one job's timelines. Their computation continues after the caller is told to retry."""
 memory_bytes_max: Final = 2 * 1024**3
-"""Address space of a process: the biggest recording, decoded, with its checkpoints."""
+"""The address space of a process. It fits the largest decoded recording with its checkpoints."""
 timelines_max: Final = 16
 timeline_bytes_max: Final = 64 * 1024 * 1024
-"""Of the sources of those that a process keeps. The one that was used last stays whatever its size."""
+"""The total source size of a process's cached timelines. The most recent one is retained at any size."""
 fetched_bytes_max: Final = 256 * 1024 * 1024
-"""Of payloads, for one job."""
+"""The total size of the payloads that one job may fetch."""
 answer_bytes_max: Final = 32 * 1024 * 1024
 IDLE_S: Final = 300.0

@@ -1,6 +1,6 @@
-"""Between the leader and a process that answers jobs: a job, what that wants on the way, and how it ends.
+"""Messages between the leader and a job process: the job, its data requests and its outcome.
 
-Each want is answered by a `Given`, which the pieces that it counts follow, or by a `Failure`.
+The leader responds to each data request with a `SerializedError`, or with a `JobDataResponse` followed by its pieces.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class JobRequest(Struct, frozen=True):
-    """A job, by the module and the name of its class. `until`: see `Replays.compute`."""
+    """A job, identified by the module and name of its class. For `until`, see `RecordingJobPool.compute`."""
 
     module: str
     kind: str
@@ -28,25 +28,28 @@ class JobRequest(Struct, frozen=True):
 
 
 class JobDataResponse(Struct, Generic[T], frozen=True, array_like=True, tag=0):
-    """`pieces`: how many messages follow that are too big to be one."""
+    """The requested data. Data too large for one message follows in `pieces` further messages."""
 
     what: T
     pieces: int = 0
 
 
 class TimelineStamp(Struct, frozen=True):
-    """Equal stamps, equal timelines. Only `progress` changes while an execution goes on."""
+    """A timeline's cache key: equal stamps mean equal timelines. Only `progress` changes as an execution runs."""
 
-    recording: int  # 0: none is kept
+    recording: int  # 0 if no recording is stored
     plan: bytes
     key_rows: tuple[bytes, ...]
-    checksum: int | None  # of an ended one's record, which may be sealed anew; None: it lives
-    progress: tuple[int, int]  # its moves, and the entries of its journal
+    checksum: int | None  # Covers an ended execution's record, which may be re-encrypted. None while it runs.
+    progress: tuple[int, int]  # number of moves and of journal entries
 
 
 class SourceRequest(Struct, frozen=True, tag=True):
-    """Gives a `Head` and its parts; None if that which it has will do. `may_lag`: also if the execution has gone on.
-    `for_timeline`: a `Computed` follows."""
+    """Requests a `SourceHeader` and its parts. The response is None if the cached timeline `has` is still valid.
+
+    With `may_lag`, it counts as valid even if the execution has progressed. With `for_timeline`, the process sends
+    `TimelineComputed` afterwards.
+    """
 
     id: str
     has: TimelineStamp | None
@@ -55,7 +58,7 @@ class SourceRequest(Struct, frozen=True, tag=True):
 
 
 class SourceHeader(Struct, frozen=True):
-    """A `Source` without its parts."""
+    """A `RecordingSource` without its parts."""
 
     stamp: TimelineStamp
     record: bytes
@@ -64,13 +67,16 @@ class SourceHeader(Struct, frozen=True):
 
 
 class LanguageRequest(Struct, frozen=True, tag=True):
-    """Gives `Language`, with those of these packages that are there."""
+    """Requests the `LanguageEnvironment`, including those of the pinned packages that are installed."""
 
     pins: tuple[str, ...]
 
 
 class LanguageEnvironment(Struct, frozen=True):
-    """What definitions are compiled by. `own`: the effect and the parameters of each Python step of the node."""
+    """The settings, step types and packages that definitions are compiled with.
+
+    `own` holds the effect and parameters of each of the node's Python steps.
+    """
 
     settings: dict[str, Any]
     own: dict[str, tuple[str, StepParameters | None]]
@@ -78,11 +84,11 @@ class LanguageEnvironment(Struct, frozen=True):
 
 
 class JobKeysRequest(Struct, frozen=True, tag=True):
-    """Gives `Keys`."""
+    """Requests the `JobKeys`."""
 
 
 class JobKeys(Struct, frozen=True):
-    """Of the job's tenant, as far as it has them. That of classes opens nothing without the parts of a lock."""
+    """The keys of the job's tenant, if it has any. `of_classes` decrypts nothing without the key parts of a lock."""
 
     of_data: TenantKeys | None = None
     of_classes: bytes | None = None
@@ -92,20 +98,20 @@ class JobKeys(Struct, frozen=True):
 
 
 class JobUnlockRequest(Struct, frozen=True, tag=True):
-    """Gives `Unlocked`, for whoever has asked for the job."""
+    """Requests `Unlocked` for these locks on behalf of the job's caller."""
 
     locks: list[KeyScope]
 
 
 class JobPayloadRequest(Struct, frozen=True, tag=True):
-    """Gives None, and its chunks as `Chunk`s."""
+    """Requests a payload. The response is None, followed by `JobPayloadChunk` messages."""
 
     hash: bytes
     size: int
 
 
 class JobPayloadChunk(Struct, frozen=True, array_like=True):
-    """Of a payload."""
+    """One chunk of a payload."""
 
     data: bytes
 
@@ -115,14 +121,16 @@ class JobProcessReady(Struct, frozen=True, tag=True):
 
 
 class TimelineComputed(Struct, frozen=True, tag=True):
-    """The timeline of the source that was given last is computed."""
+    """Reports that the timeline of the most recently sent source is complete."""
 
     exact_until: int | None
 
 
 class JobFinished(Struct, frozen=True, tag=True):
-    """With its encoded answer, or a failure. `kept`: the executions whose timelines the process has. `fault`: where
-    our own code has failed."""
+    """The outcome of a job: its encoded result or a failure.
+
+    `kept` lists the executions whose timelines the process has cached. `fault` is the traceback of an internal error.
+    """
 
     answer: bytes
     failure: SerializedError | None

@@ -1,5 +1,7 @@
-"""The leader's processes for jobs: started when somebody asks, ended when nobody has for a while. A job goes to the one
-that has the timeline of its execution."""
+"""The leader's pool of job processes, which start on demand and stop when idle.
+
+A job is routed to the process that has cached the timeline of its execution.
+"""
 
 from __future__ import annotations
 
@@ -29,16 +31,16 @@ log = logging.getLogger(__name__)
 
 A = TypeVar("A")
 
-_AFFINITY_WAIT_S: Final = (
-    0.5  # a job waits so long for the process that has its timeline, though another is free
-)
-_GRACE_S: Final = 2.0  # a job that is about to be killed is waited for: "ask again" would be wrong advice
-_INEXACT_MAX: Final = 1000  # executions of which it is remembered that the log has them
+# How long a job waits for the process that has its timeline, even if another is free.
+_AFFINITY_WAIT_S: Final = 0.5
+# Extra wait for a job that is about to be killed, since telling the caller to retry would be wrong.
+_GRACE_S: Final = 2.0
+_INEXACT_MAX: Final = 1000  # divergent executions remembered as already logged
 
 
 @dataclass(eq=False, slots=True)
 class _Slot:
-    """For one process after another."""
+    """A pool slot, which holds one process at a time."""
 
     process: Process | None = None
     cached_ids: list[str] = field(default_factory=list)
@@ -49,7 +51,10 @@ class _Slot:
         return id in self.cached_ids or (self.busy is not None and self.busy.job.id == id)
 
     def is_computing(self, id: str) -> bool:
-        """That timeline; or it has just made it, and another process would take longer than the rest of this job."""
+        """Return whether the process is computing this timeline, or has just finished a slow one.
+
+        In the second case, waiting for the rest of its job is faster than using another process.
+        """
         session = self.busy
         return session is not None and (
             session.computing_id == id or session.took_s.get(id, 0.0) > limits.turn_s_max
@@ -57,14 +62,14 @@ class _Slot:
 
 
 def recording_level_error() -> NotRecorded:
-    """Why nothing can be shown below RECORDING_LEVEL."""
+    """Return the error for a cluster whose feature level is below `RECORDING_LEVEL`."""
     return NotRecorded(
         f"executions are recorded from feature level {RECORDING_LEVEL} of the cluster on: upgrade all nodes first"
     )
 
 
 class RecordingJobPool:
-    """Owner of the processes, and of the turns at them."""
+    """Owns the job processes and queues jobs for them."""
 
     def __init__(self, coordinator: Coordinator) -> None:
         self.resources = JobResources()
@@ -79,15 +84,19 @@ class RecordingJobPool:
         self._totals = {"jobs_total": 0, "refused_total": 0, "seconds_total": 0.0, "inexact_total": 0}
 
     async def run_job(self, job: RecordingJob[A]) -> A:
-        """Its answer, for `current_caller()`. Raises what the job raises, NotRecorded, Overloaded, TooLarge,
-        Unavailable."""
+        """Run a job on behalf of `current_caller()` and return its result.
+
+        Raises the job's own errors, `NotRecorded`, `Overloaded`, `TooLarge` or `Unavailable`.
+        """
         return (await self.compute(job))[0]
 
     async def compute(
         self, job: RecordingJob[A], *, until: int | None = None
     ) -> tuple[A, list[str], list[tuple[bytes, str]]]:
-        """(the same, the masks that it was computed with, the rows and classes that are recorded as read). `until`: it
-        looks at no later event, so the timeline of a long execution that goes on need not be the newest."""
+        """Run a job. Return its result, the masks applied, and the (row, data class) pairs recorded as read.
+
+        `until` promises that the job reads no later event, so a stale timeline of a long-running execution can be used.
+        """
         if not job.is_bulk:
             return await self._compute(job, until)
         await self._acquire_bulk_lock()
@@ -144,7 +153,7 @@ class RecordingJobPool:
             while True:
                 free = [slot for slot in self._slots if slot.busy is None]
                 if session.job.is_bulk and any(slot.busy and slot.busy.job.is_bulk for slot in self._slots):
-                    free = []  # whoever asked for that one has gone
+                    free = []  # a bulk job is still running after its caller left
                 preferred = [slot for slot in self._slots if slot.has(id)]
                 is_coming = any(slot.is_computing(id) for slot in preferred)
                 has_affinity = is_coming or (preferred and now() < began + _AFFINITY_WAIT_S)
@@ -196,7 +205,8 @@ class RecordingJobPool:
                     "a process that computes moments has ended", extra={"event": "moments.process_lost"}
                 )
                 await _stop_process(slot)
-                if is_new:  # else it may have died while it was idle, and a job changes nothing
+                # An older process may have died while idle. Jobs have no side effects, so that case is retried.
+                if is_new:
                     raise Unavailable(
                         "the process that computed this has ended; ask again, and see the leader's log if it stays so"
                     ) from None
@@ -204,7 +214,7 @@ class RecordingJobPool:
     def _forget(self, work: asyncio.Task[JobFinished]) -> None:
         self._tasks.discard(work)
         if not work.cancelled():
-            work.exception()  # whoever asked has it, or has gone
+            work.exception()  # the caller has received it, or has left
 
     def _note_inexact(self, id: str, exact_until: int) -> None:
         if id in self._inexact:
@@ -219,17 +229,17 @@ class RecordingJobPool:
         )
 
     def figures(self) -> dict[str, Any]:
-        """For the metrics."""
+        """Return the counters for the metrics."""
         return {**self._totals, "processes": sum(slot.process is not None for slot in self._slots)}
 
     async def end_idle(self, before: float) -> None:
-        """The processes that were used last before this time of the loop."""
+        """Stop the processes that were last used before the event loop time `before`."""
         for slot in self._slots:
             if slot.busy is None and slot.used_at < before:
                 await _stop_process(slot)
 
     async def close(self) -> None:
-        """Ends all."""
+        """Cancel all jobs and stop all processes."""
         for work in self._tasks:
             work.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -238,7 +248,7 @@ class RecordingJobPool:
 
 
 async def _wait_for_job(work: asyncio.Task[JobFinished], session: JobSession, deadline: float) -> JobFinished:
-    """Whoever gives up leaves the work to itself. Raises Overloaded if timelines have taken the time."""
+    """Wait for a job without cancelling it on timeout. Raises `Overloaded` if timelines used up the time."""
     now = asyncio.get_running_loop().time
     deadline = min(now(), deadline - limits.job_s_max + limits.turn_s_max) + limits.job_s_max
     await asyncio.wait([work], timeout=deadline - now())

@@ -1,7 +1,7 @@
-"""What one job uses in its process: a `Reading` that asks the node.
+"""The `RecordingReader` of a job process, which requests its data from the node.
 
-A job computes with exactly what its caller may see. Where the leader does not give the keys of a marked value, its mask
-stands for it before any expression does: so no result, no difference, no error and no search can tell of it.
+A job computes with exactly the data that its caller may see. If the leader withholds the keys of a classified value,
+the value is masked before any expression reads it. No result, diff, error or search can therefore reveal it.
 """
 
 from __future__ import annotations
@@ -48,16 +48,16 @@ from node.values.json_references import to_json_reference
 from node.values.references import REFERENCE_MARKER, PayloadReference, replace_references
 
 GONE: Final = "[a big value that is kept no longer]"
-"""Among the masks, where the name of a payload has stood for it."""
-_LOCKS_MAX: Final = 5_000  # of one want: a tenth of a second of the leader
+"""The mask that is reported when a missing payload has been replaced by its name."""
+_LOCKS_MAX: Final = 5_000  # per request: about 0.1 s of work for the leader
 _PLANS_MAX: Final = 8
 
 PlanCache = dict[tuple[bytes, tuple[str, ...]], Plan]
-"""By definition, and the packages of it that were there."""
+"""Compiled plans, by definition and the pins of its installed packages."""
 
 
 class ClusterRecordingReader:
-    """For one job: keys and what they have opened end with it."""
+    """Reads recordings for one job. Keys and decrypted values are discarded with it."""
 
     def __init__(self, timelines: TimelineCache, plans: PlanCache, *, id: str, until: int | None) -> None:
         self.masked: set[str] = set()
@@ -70,12 +70,12 @@ class ClusterRecordingReader:
         self._masks_all = False
 
     def release_timelines(self) -> None:
-        """Its timelines may serve again: the job was not broken off in the midst of one."""
+        """Return the job's timelines to the cache. Call this only if the job was not interrupted while using one."""
         for id, cached in reversed(self._used.items()):
             self._timelines.put(id, cached)
 
     def timeline(self, id: str) -> Timeline:
-        """See Reading. The node is asked even for one that is here: it may be gone, or not for this caller."""
+        """Return a timeline. The node is consulted even on a cache hit, as the execution may be gone or forbidden."""
         if id in self._used:
             return self._used[id].timeline
         cached = self._timelines.take(id)
@@ -87,10 +87,10 @@ class ClusterRecordingReader:
             )
         except Exception:
             if cached is not None:
-                self._timelines.put(id, cached)  # whoever may not see it takes it from nobody
+                self._timelines.put(id, cached)  # an unauthorized caller must not evict it
             raise
         if head is not None:
-            cached = None  # its memory is needed
+            cached = None  # free its memory first
             cached = compute_timeline(
                 RecordingSource(head.record, head.control, head.payload, parts), head.stamp
             )
@@ -100,7 +100,7 @@ class ClusterRecordingReader:
         return cached.timeline
 
     def plan(self, payload: bytes) -> Plan:
-        """See Reading. Python steps and those of packages are stand-ins. Raises Conflict."""
+        """Compile a definition, with stubs for Python and package steps. Raises `Conflict`."""
         if payload not in self._compiled:
             language = _language(pins_in(payload))
             key = payload, tuple(package.pin for package in language.packages)
@@ -112,22 +112,22 @@ class ClusterRecordingReader:
         return self._compiled[payload]
 
     def source(self, id: str) -> RecordingSource:
-        """What `timeline` would be computed from. Raises as that."""
+        """Return the source that `timeline` would use. Raises the same errors."""
         head, parts = _request_from_node(
             m.SourceRequest(id, None, False, for_timeline=False), m.SourceHeader, RecordingPart
         )
         return RecordingSource(head.record, head.control, head.payload, parts)
 
     def language(self, pins: Iterable[str]) -> m.LanguageEnvironment:
-        """With those of these packages that are there."""
+        """Return the language environment, including those of the pinned packages that are installed."""
         return _language(wanted) if (wanted := tuple(pins)) else _language_without_packages()
 
     def decrypt(self, encoded: bytes) -> Value:
-        """See Reading."""
+        """See `RecordingReader.decrypt`."""
         return codec.decode(self.decrypt_encoded(encoded))
 
     def decrypt_encoded(self, encoded: bytes) -> bytes:
-        """The same, encoded."""
+        """Decrypt a value like `decrypt`, but leave it encoded."""
         if REFERENCE_MARKER in encoded:
             encoded = replace_references(encoded, self._payload)
         if ENCRYPTED_MARKER in encoded or ENCRYPTED_TEXT_MARKER_BYTES in encoded:
@@ -141,7 +141,7 @@ class ClusterRecordingReader:
         return encoded
 
     def decrypt_text(self, text: str) -> str:
-        """See Reading."""
+        """See `RecordingReader.decrypt_text`."""
         if ENCRYPTED_TEXT_MARKER not in text:
             return text
         if self._cipher is not None:
@@ -151,11 +151,11 @@ class ClusterRecordingReader:
         return text
 
     def mask_all_classified(self) -> None:
-        """See Reading. The keys of classes are not even asked for."""
+        """Mask all classified data, without requesting the key parts of any data class."""
         self._masks_all = True
 
     def encrypt(self, value: Value) -> bytes:
-        """See Reading. Whatever marked value has gone into it, its caller may see: so it needs no class, only a key."""
+        """Encrypt a computed value. It needs no data class, because the caller may see all data that went into it."""
         cipher: Encryptor | None = self._cipher
         if cipher is None and self._parts:
             cipher = self._unlocked(()).encryptor(KeyScope(next(iter(self._parts)), ()))
@@ -163,7 +163,7 @@ class ClusterRecordingReader:
 
     @property
     def has_decrypted(self) -> bool:
-        """May anything that was sealed have been opened for this job?"""
+        """Whether this job may have decrypted anything."""
         return "_keys" in vars(self)
 
     def _payload(self, reference: PayloadReference) -> bytes:
@@ -210,12 +210,12 @@ def _language(pins: tuple[str, ...]) -> m.LanguageEnvironment:
 
 @cache
 def _language_without_packages() -> m.LanguageEnvironment:
-    """It stays as it is for as long as the node runs."""
+    """Return the base language environment, which does not change while the node runs."""
     return _language(())
 
 
 def _request_from_node(request: m.DataRequest, kind: Any, piece: Any = None) -> tuple[Any, list[Any]]:
-    """(what the node gives, its pieces). Raises what has kept it from that."""
+    """Send a request to the node and return the data and its pieces. Raises the node's error on failure."""
     write_to_node(request)
     response = msgspec.msgpack.decode(read_from_node(), type=m.JobDataResponse[kind] | SerializedError)
     if isinstance(response, SerializedError):

@@ -1,4 +1,4 @@
-"""The timelines that a process keeps for the jobs that follow. They hold values only as these are stored."""
+"""Caches timelines between the jobs of a process. They hold values only in their stored form."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from node.coordinator.replay.source import RecordingSource
 from node.coordinator.replay.timeline import Timeline
 
 LAG_S_MAX: Final = 30.0
-"""So long one of a live execution may serve that is not the newest."""
-_FAST_S: Final = 0.2  # what takes less is computed anew whenever its execution has moved
+"""How long a stale timeline of a running execution may be used."""
+_FAST_S: Final = 0.2  # faster timelines are recomputed whenever the execution progresses
 
 
 class CachedTimeline(NamedTuple):
-    """One timeline. `made_at`: monotonic seconds."""
+    """A cache entry. `made_at` is in monotonic seconds."""
 
     timeline: Timeline
     stamp: TimelineStamp
@@ -27,15 +27,18 @@ class CachedTimeline(NamedTuple):
     made_at: float
 
     def may_lag(self, until: int | None, now: float) -> bool:
-        """Will it do though its execution has gone on? For a job that looks at no event after `until`; and for any, if
-        a new one might be outdated again before it is asked for."""
+        """Return whether the timeline may be used even though its execution has progressed.
+
+        It may if the job reads no event after `until`, or if a new timeline could be stale again before it is
+        requested.
+        """
         if now - self.made_at > LAG_S_MAX or self.took_s < _FAST_S:
             return False
         return self.took_s > limits.job_s_max / 2 or (until is not None and until < self.timeline.last)
 
 
 def compute_timeline(source: RecordingSource, stamp: TimelineStamp) -> CachedTimeline:
-    """To its end, and with its ledger: in the time of a job that of a long one would never be done."""
+    """Compute a whole timeline and its ledger. A long ledger would never finish within the job's own time limit."""
     began = time.monotonic()
     timeline = Timeline(source)
     while not timeline.advance(10_000):
@@ -47,21 +50,21 @@ def compute_timeline(source: RecordingSource, stamp: TimelineStamp) -> CachedTim
 
 
 class TimelineCache:
-    """By the id of their execution; the one that was used longest ago goes first."""
+    """An LRU cache of timelines by execution ID."""
 
     def __init__(self) -> None:
         self._entries: OrderedDict[str, CachedTimeline] = OrderedDict()
 
     def ids(self) -> list[str]:
-        """Of all."""
+        """Return the IDs of all cached executions."""
         return list(self._entries)
 
     def take(self, id: str) -> CachedTimeline | None:
-        """It is gone until it is put back."""
+        """Remove and return an entry. Use `put` to return it to the cache."""
         return self._entries.pop(id, None)
 
     def put(self, id: str, entry: CachedTimeline) -> None:
-        """As the one that was used last."""
+        """Add an entry as the most recently used, and evict entries beyond the limits."""
         self._entries[id] = entry
         while len(self._entries) > limits.timelines_max or (
             len(self._entries) > 1

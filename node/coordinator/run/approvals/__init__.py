@@ -1,0 +1,4 @@
+"""The rules for approval steps: who may decide, quorums, reminders and delegation.
+
+Read `approval_requests.py` first.
+"""

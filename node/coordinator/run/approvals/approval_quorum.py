@@ -1,9 +1,10 @@
-"""Approvals that several people have to agree to, or that nobody decides who has started the execution.
+"""Counts the votes on approvals that need several approvers, or that exclude the execution's initiators.
 
-The leader has judged each decision (leader/signals.py): that it is one, of a login, and of an approver. What is left is
-the same for everybody who holds the state, and part of `apply`: whose it is, whether they agree, and whether that is
-enough. So `by`, `approved` and `choice` of such a decision are never sealed; what became of them is seen by the steps
-that follow. With choices, so many have to make the same one.
+The leader has checked that each decision is well-formed and comes from an approver's login
+(node/coordinator/leader/operations/signals.py). The rest is part of `apply`: who voted, how, and whether the quorum is
+reached. With choices, the quorum must pick the same one.
+
+For this reason `by`, `approved` and `choice` are never encrypted. The steps that run next reveal the outcome anyway.
 """
 
 from __future__ import annotations
@@ -33,25 +34,27 @@ if TYPE_CHECKING:
 _APPROVED, _BY, _COMMENT, _AT, _DECISIONS = map(codec.encode, ("approved", "by", "comment", "at", DECISIONS))
 _CHOICE: Final = codec.encode(CHOICE)
 PLAINTEXT_FIELDS: Final = frozenset({_APPROVED, _BY, _CHOICE})
-"""Encoded names of what is not sealed."""
+"""The encoded names of the decision fields that are never encrypted."""
 
 
 class VoteObjection(NamedTuple):
-    """Why somebody's decision does not count. `is_second`: they have decided already; else they may not."""
+    """The reason that a vote does not count. With `is_duplicate` the person has already voted, otherwise
+    they may not.
+    """
 
     text: str
     is_duplicate: bool = False
 
 
 def deciders_of(program: Program, attempt: Attempt) -> ApproverRequirements | None:
-    """What an approval asks for beside an approver; None: nothing, or it is no approval."""
+    """Return an approval's quorum rules, or None if it has none or the step is not an approval."""
     return program.plan.deciders.get(program.segments[attempt.segment].steps[0])
 
 
 def objection(
     x: Execution, deciders: ApproverRequirements, by: str, attempt: Attempt | None
 ) -> VoteObjection | None:
-    """`attempt`: that which waits, if one does."""
+    """Return why a vote by this login does not count, or None if it does. `attempt` is the waiting attempt, if any."""
     names = names_of_login(by)
     if deciders.not_starter:
         problem = _initiator_problem(x, by, names)
@@ -83,7 +86,7 @@ def _initiator_problem(x: Execution, by: str, names: frozenset[str]) -> str | No
 
 
 def is_surplus_vote(x: Execution, program: Program, name: str, segments: Sequence[int], by: str) -> bool:
-    """Nobody waits for this signal yet: has this person sent one for each approval that may come to?"""
+    """Return whether this person has already buffered a vote for every approval that may still wait for the signal."""
     if any(program.scope_of[each] or not _has_quorum_rules(program, each) for each in segments):
         return False
     own = _votes_of_login((x.signals or {}).get(name, ()), by)
@@ -129,16 +132,16 @@ def _has_quorum_rules(program: Program, segment: int) -> bool:
 
 
 class _ParsedDecision(NamedTuple):
-    """A decision as the leader has written it."""
+    """A decision, parsed from the payload that the leader wrote."""
 
     by: str
-    approved: bool  # a choice is no refusal
+    approved: bool  # True for any choice
     fields: dict[bytes, bytes]
     choice: str = ""
 
 
 def _parse_decision(payload: bytes) -> _ParsedDecision | None:
-    """None: it is none."""
+    """Parse a signal's payload, or return None if it is not a decision."""
     try:
         fields = dict(fields_of(payload) or ())
         by, choice = codec.decode(fields[_BY]), codec.decode(fields[_CHOICE]) if _CHOICE in fields else ""
@@ -150,13 +153,13 @@ def _parse_decision(payload: bytes) -> _ParsedDecision | None:
 
 
 def does_not_count(x: Execution, program: Program, attempt: Attempt, payload: bytes) -> bool:
-    """Of a signal for a step that waits."""
+    """Return whether a waiting approval's quorum rules reject this signal."""
     deciders = deciders_of(program, attempt)
     return deciders is not None and not _is_valid_vote(x, deciders, attempt, _parse_decision(payload))
 
 
 def needs_more_votes(program: Program, attempt: Attempt, payload: bytes) -> bool:
-    """Will others have to agree after this decision?"""
+    """Return whether the approval needs further votes after this decision."""
     deciders, parsed = deciders_of(program, attempt), _parse_decision(payload)
     if deciders is None or parsed is None or not parsed.approved:
         return False
@@ -164,7 +167,7 @@ def needs_more_votes(program: Program, attempt: Attempt, payload: bytes) -> bool
 
 
 def votes_missing(deciders: ApproverRequirements, attempt: Attempt) -> int:
-    """So many more have to answer at least."""
+    """Return the minimum number of further votes that the approval needs."""
     return deciders.needed - max(
         [_votes_for_choice(attempt, each.choice) for each in attempt.decided or ()], default=0
     )
@@ -183,7 +186,7 @@ def _is_valid_vote(
 def count_decision(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, payload: bytes
 ) -> bytes | None:
-    """One more has decided. What the step gets, or None while it needs more of them."""
+    """Count one decision. Return the value for the step, or None if more votes are needed."""
     deciders, parsed = deciders_of(program, attempt), _parse_decision(payload)
     if deciders is None:
         return payload
@@ -225,7 +228,7 @@ def count_decision(
 def count_buffered(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, name: str
 ) -> bytes | None:
-    """A step begins to wait: what came for it before counts, as far as it still does. As `count_decision`."""
+    """Count the still valid buffered signals for a step that starts to wait. The result is as in `count_decision`."""
     deciders = deciders_of(program, attempt)
     buffered = (x.signals or {}).get(name, [])
     if buffered and t.state.level >= LEVEL_0_23 and has_ended_round(x, program, attempt.segment, name):
@@ -245,18 +248,18 @@ def count_buffered(
 
 
 def encode_votes(attempt: Attempt) -> bytes:
-    """What a step gets at the end of its time: those who had agreed."""
+    """Encode the votes so far, which the step receives if it times out."""
     return object_of([(_DECISIONS, _array(attempt.decided))]) if attempt.decided else NIL
 
 
 def drop_votes(t: Transition, x: Execution, attempt: Attempt) -> None:
-    """Its wait is over."""
+    """Discard the votes of an attempt whose wait has ended."""
     t.count_bytes(x, -sum([len(each.value) for each in attempt.decided or ()]))
     attempt.decided = None
 
 
 def pending_vote_bytes(x: Execution) -> int:
-    """Of decisions that wait for others."""
+    """Return the total size of an execution's votes on approvals that have not reached their quorum."""
     return sum(
         len(each.value)
         for scope in scopes_of(x)

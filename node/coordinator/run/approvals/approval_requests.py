@@ -1,10 +1,13 @@
-"""An approval while people are asked: its question is kept, they are reminded, deputies come in, it is talked about.
-Part of `apply`, from feature level 6 on (docs/adr/0035-a-question-is-an-approval.md).
+"""The lifecycle of an approval request: opening, reminders, escalation, discussion and closing.
 
-Each of these runs the steps behind the `remind` port: a *reminder*, a body like that of a loop, under the path of the
-question and a number. The attempt goes on waiting for its signal meanwhile. Nobody looks at what a reminder gives, or
-whether it fails. It is stopped when its question closes, and until it has reported it counts among what its scope has
-not resolved: so the step goes on at once, and no scope ends around something that runs.
+Each activity runs the steps after the `remind` port as a *reminder*. That is a body like a loop's, whose path is the
+approval's path plus a number. Meanwhile the attempt keeps waiting for its signal. The result or failure of a reminder
+is ignored.
+
+A reminder is stopped when its request closes, and counts as unresolved in its scope until it has reported. So the
+approval step continues immediately, but its scope cannot end while a reminder runs.
+
+Part of `apply`, from feature level 6 on. See docs/adr/0035-a-question-is-an-approval.md.
 """
 
 from __future__ import annotations
@@ -37,22 +40,27 @@ if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
 reminders_max: Final = 100
-"""Of one question; then it waits on in silence. Another number, here and below, is another rule of `apply`."""
+"""The maximum reminders per request, after which it waits silently.
+
+Changing this or any constant below changes the rules of `apply`.
+"""
 talk_max: Final = 50
-"""Times that one question is handed on, asked back or replied to."""
+"""The maximum number of delegations, clarification requests and replies per request."""
 closed_max: Final = 200
 closed_bytes_max: Final = 1024 * 1024
-"""Questions that an execution keeps when they are over, and bytes of their values: the oldest are forgotten."""
+"""The maximum number and total size of an execution's closed requests. The oldest are evicted."""
 _REMINDER_NUMBERS_PER_TRY: Final = 1000
-"""More than a question has reminders. A loop that is tried again has the same paths and keys; what its questions tell
-then is another message, and gets other numbers."""
+"""The range of reminder numbers for each try of a loop. It exceeds the reminders that one request can have.
+
+A retried loop reuses its paths and idempotency keys, but its reminders are new messages and need new numbers.
+"""
 _TOO_LATE_S: Final = 0.1
-"""Nobody is told of a question so shortly before its time is over."""
+"""The time before a request's deadline in which no reminder or escalation is sent."""
 _CLOSED: Final = StepError("cancelled", "the question is not open any more", None, retryable=False)
 
 
 def approval_request_of(scope: Scope, attempt: Attempt) -> ApprovalRequest:
-    """The question of an approval that waits. That of a plain one is kept only when there is something to keep."""
+    """Return the request of a waiting approval. For a plain approval that has not stored one, build it."""
     return attempt.asked or ApprovalRequest(
         attempt.segment, scope.path, attempt.name or "", attempt.since, attempt.due, None, []
     )
@@ -73,7 +81,10 @@ def open_approval(
     *,
     is_answered: bool = False,
 ) -> None:
-    """A step has begun to wait for a signal. `is_answered`: it would have, but that had come before."""
+    """Open an approval request for a step that starts to wait for a signal, if it is an approval.
+
+    `is_answered` means that the signal has already arrived, so the step does not wait.
+    """
     ask = wait.ask
     if (ask is None and not is_answered) or not _is_approval(t, program, attempt):
         return
@@ -102,7 +113,7 @@ def _if_before_deadline(approval: ApprovalRequest, at: float) -> float:
 
 
 def _timer(x: Execution, attempt: Attempt, approval: ApprovalRequest) -> list[TimerSet]:
-    """Under the key of the attempt's own: whichever rings, `TimerFired` looks at both."""
+    """Return the reminder timer, if any. It shares the key of the attempt's timer, and `TimerFired` checks both."""
     key = TimerKey(x.id, attempt.segment, approval.path, attempt.number)
     return [TimerSet(key, approval.due)] if approval.due else []
 
@@ -116,12 +127,12 @@ def close_approval(
     status: str,
     outcome: bytes | None = None,
 ) -> None:
-    """Call before a step's wait for a signal is over. `outcome`: what has decided it."""
+    """Close a step's approval request, if it has one. Call this before its wait ends. `outcome` is the decision."""
     if not _is_approval(t, program, attempt):
         return
     if attempt.asked is None and status == ENDED and len(x.closed or ()) >= closed_max:
         _note_eviction(t, x, program, attempt.segment)
-        return  # a long loop is stopped: nothing is to be told of each of its items
+        return  # a long loop is being stopped, and its items are not worth listing
     approval, attempt.asked = approval_request_of(scope, attempt), None
     t.fx.timers_cleared += _timer(x, attempt, approval)
     approval.status, approval.closed_at = status, t.now
@@ -139,7 +150,7 @@ def close_approval(
         t.count_bytes(x, -evicted.size)
         _note_eviction(t, x, program, evicted.segment)
     if x.ending or t.is_doomed(x, program, scope):
-        return  # whoever ends the scope ends what is in it
+        return  # ending the scope also stops its reminders
     body = program.segments[attempt.segment].body
     numbers = range(attempt.items_before - len(approval.talk), attempt.items_before)
     for number in numbers if body is not None and x.scopes else ():
@@ -156,7 +167,7 @@ def _note_eviction(t: Transition, x: Execution, program: Program, segment: int) 
 
 
 def remind(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """A timer of an open question has rung."""
+    """Send the escalation or the reminder that is due for an open request."""
     approval = attempt.asked
     if approval is None or approval.ask is None or not 0 < approval.due <= t.now:
         return
@@ -166,11 +177,11 @@ def remind(t: Transition, x: Execution, program: Program, scope: Scope, attempt:
             t, x, program, scope, attempt, ApprovalActivity(ESCALATED, t.now), approval.ask.deputies
         )
     if 0 < approval.remind_at <= t.now:
-        if x.paused is None:  # else they would pile up, and all go out at once
+        if x.paused is None:  # or they would pile up and all be sent at once
             to = [*approval.deputies, *approval.delegates]
             record_activity(t, x, program, scope, attempt, ApprovalActivity(REMINDED, t.now), to)
         following = approval.remind_at + approval.ask.remind_s
-        if following < t.now + approval.ask.remind_s / 2:  # nobody has led for a while: one makes up for all
+        if following < t.now + approval.ask.remind_s / 2:  # after a time without a leader, send only one
             following = t.now + approval.ask.remind_s
         approval.remind_at = (
             _if_before_deadline(approval, following) if _count(approval, REMINDED) < reminders_max else 0.0
@@ -191,16 +202,17 @@ def record_activity(
     activity: ApprovalActivity,
     to: Sequence[str],
 ) -> None:
-    """Keep what has happened to an open question, and run a reminder of it. `to`: who is to hear of it; of REMINDED
-    the approvers do, too."""
+    """Record an activity on an open request, and run the reminder steps for it.
+
+    `to` lists the recipients. For `REMINDED`, the approvers are added.
+    """
     approval = attempt.asked = approval_request_of(scope, attempt)
     approval.talk.append(activity)
     _retain_value(t, x, approval, activity.text)
     segment = program.segments[attempt.segment]
     step, count = program.plan.step_ids[segment.steps[0]], _count(approval, activity.kind)
-    journal_has_space = (
-        len(x.journal) < t.state.limits.journal_max // 2
-    )  # reminders do not fail their execution
+    # reminders must not fail the execution
+    journal_has_space = len(x.journal) < t.state.limits.journal_max // 2
     if journal_has_space:
         about = {"step": step, "by": activity.by, "to": activity.to, "count": count}
         t.add_journal_entry(
@@ -238,7 +250,7 @@ def record_activity(
 def _names(approvers: bytes | None) -> list[bytes]:
     try:
         return items_of(approvers or NIL) or []
-    except ReferenceInvalid:  # they are as a runner has sent them
+    except ReferenceInvalid:  # they come unvalidated from a runner
         return []
 
 
@@ -251,7 +263,7 @@ def _format_time(at: float) -> str | None:
 
 
 def reminder_ended(t: Transition, x: Execution, program: Program, parent: Scope | None) -> None:
-    """Nothing of a reminder runs any more. `around`: the scope of its question, which may have waited for that."""
+    """Resolve a finished reminder in `parent`, the scope of its approval, which may then complete."""
     if parent is None:
         return
     parent.unresolved -= 1

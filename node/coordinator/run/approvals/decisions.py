@@ -1,7 +1,8 @@
-"""Which steps take a signal, and who may decide an approval. Pure.
+"""Determines which steps receive a signal, and who may decide an approval. This module is pure.
 
-The leader asks here before it proposes a signal, and `apply` whether a step may still come to wait for it. What steps
-wait for is read from their definition; what is computed there is known when a step begins to wait, and kept with it.
+The leader uses it before proposing a signal, and `apply` uses it to check whether a step may still wait for one. Signal
+names and approvers are read from the definition. Computed ones become known when the step starts to wait, and are
+stored on its attempt.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from node.values.references import fields_of, object_of
 APPROVAL: Final = "approval"
 _TYPES: Final = frozenset({APPROVAL, "wait_signal"})
 LOGIN_KINDS: Final = frozenset({"local", "token", "jwt", "cert", "group"})
-"""What an entry of `approvers` may begin with, to mean one kind of login."""
+"""The prefixes with which an entry of `approvers` selects one kind of login."""
 names_shown_max: Final = 20
 _NIL: Final = codec.encode(None)
 _texts: Final = msgspec.msgpack.Decoder(list[str]).decode
@@ -34,29 +35,27 @@ _CLAIMED: Final = codec.encode(CLAIMED_BY)
 
 
 class SignalStep(NamedTuple):
-    """What a definition says of a step that waits for a signal."""
+    """The definition of a step that waits for a signal."""
 
     segment: int
     step: str
     type: str
     name: str | None  # None: it is computed
-    begins: str  # what a computed name begins and ends with
+    begins: str  # the fixed prefix of a computed name; `ends` is the suffix
     ends: str
-    approvers: tuple[str, ...] | None  # None: they are computed; (): whoever may send signals
-    deciders: ApproverRequirements | None = (
-        None  # of an approval that asks for more than one decision (counting.py)
-    )
-    asks: ApprovalSpec | None = None  # of an approval that has more to it than yes or no
+    approvers: tuple[str, ...] | None  # None: computed; empty: anyone who may send signals
+    deciders: ApproverRequirements | None = None  # the approval's quorum rules (approval_quorum.py)
+    asks: ApprovalSpec | None = None  # set if the approval is more than yes or no
 
     def may_wait_for(self, name: str) -> bool:
-        """Could it wait for a signal of this name?"""
+        """Return whether the step could wait for a signal with this name."""
         if self.name is not None:
             return name == self.name
         enough = len(name) >= len(self.begins) + len(self.ends)
         return enough and name.startswith(self.begins) and name.endswith(self.ends)
 
     def display_name(self) -> str:
-        """Its signal, for people."""
+        """Return the signal's name for display."""
         return self.name if self.name is not None else f"{self.begins}…{self.ends}"
 
 
@@ -73,7 +72,7 @@ _decode_payload: Final = msgspec.json.Decoder(_Payload).decode
 
 
 def signal_steps_in(program: Program, payload: bytes) -> tuple[SignalStep, ...] | None:
-    """Of all steps that wait for signals, in their order. None: the definition cannot be read."""
+    """Return all steps that wait for signals, in order, or None if the definition cannot be read."""
     plan = program.plan
     try:
         data = {node.id: node.data or {} for node in _decode_payload(payload).nodes}
@@ -81,7 +80,7 @@ def signal_steps_in(program: Program, payload: bytes) -> tuple[SignalStep, ...] 
         return None
     found = []
     for segment in plan.segments:
-        step = segment.steps[0]  # what waits outside begins its segment
+        step = segment.steps[0]  # a step that waits is always first in its segment
         id, type = plan.step_ids[step], plan.step_types[step]
         if type in _TYPES:
             if id not in data:
@@ -107,15 +106,17 @@ def _signal_step(segment: int, step: str, type: str, data: Mapping[str, Any]) ->
 
 
 def names_of(caller: LoggedCaller | None) -> frozenset[str]:
-    """What a login is called among approvers: by its subject, by the name in it, by its groups. No name that somebody
-    chose can be taken for a login of another kind."""
-    if caller is None or not caller.role:  # the node itself; somebody who has an address, and no login
+    """Return the names that match a caller in `approvers`: its subject, the name in the subject, and its groups.
+
+    A user-chosen name can never be mistaken for a login of another kind.
+    """
+    if caller is None or not caller.role:  # the node itself, or a caller with a URL and no login
         return frozenset()
     return names_of_login(caller.subject).union(f"group:{group}" for group in caller.groups)
 
 
 def names_of_login(subject: str) -> frozenset[str]:
-    """The same without groups: two logins that share a name are one person."""
+    """Return the names of a login, without its groups. Two logins that share a name count as one person."""
     found = {subject}
     kind, _, name = subject.partition(":")
     if kind == "token":  # token:ID (NAME)
@@ -128,12 +129,12 @@ def names_of_login(subject: str) -> frozenset[str]:
 
 
 def login_of(subject: str) -> str:
-    """The one of these names that nobody else has: of a token its id."""
+    """Return the unique name of a login. For a token, that is `token:ID`."""
     return subject.partition(" (")[0] if subject.startswith("token:") else subject
 
 
 def may_decide(approvers: Iterable[str], caller: LoggedCaller | None) -> bool:
-    """Without approvers whoever may send a signal may."""
+    """Return whether the caller is an approver. If there are no approvers, anyone who may send signals can decide."""
     approvers = list(approvers)
     return not approvers or not names_of(caller).isdisjoint(approvers)
 
@@ -141,10 +142,11 @@ def may_decide(approvers: Iterable[str], caller: LoggedCaller | None) -> bool:
 def current_approvers(
     step: SignalStep | None, computed: bytes | None, approval: ApprovalRequest | None, *, named: bool = False
 ) -> list[str]:
-    """Who may decide a step by now; sealed for some tenants. Nobody in particular: whoever may send signals.
+    """Return who may currently decide a step. An empty list means anyone who may send signals.
 
-    `kept`: `Attempt.approvers`; computed ones are not known of what has waited since feature level 1. `named`: only
-    those whom the workflow names."""
+    For some tenants, the names are encrypted. `computed` is `Attempt.approvers`, which is missing for steps that have
+    waited since feature level 1. With `named`, delegates are left out.
+    """
     approvers = _texts(computed) if computed is not None else list((step.approvers if step else None) or ())
     if approvers and approval is not None:
         approvers += [*approval.deputies, *(() if named else approval.delegates)]
@@ -152,7 +154,7 @@ def current_approvers(
 
 
 def has_delegated(approval: ApprovalRequest | None, login: str) -> bool:
-    """Has this person handed a question on, and not got it back?"""
+    """Return whether this person has delegated the request and has not received it back."""
     names, is_delegated = names_of_login(login), False
     for activity in approval.talk if approval is not None else ():
         if activity.kind == DELEGATED:
@@ -163,8 +165,10 @@ def has_delegated(approval: ApprovalRequest | None, login: str) -> bool:
 
 
 def with_decider(value: bytes, by: str) -> bytes:
-    """An encoded decision, or result of an approval, with the login that it is of. What stood there is a claim. Raises
-    ReferenceInvalid."""
+    """Set `by` in an encoded decision or approval result to the verified login.
+
+    A different previous value is retained as a claim. Raises `ReferenceInvalid`.
+    """
     fields = fields_of(value)
     if fields is None:
         return value
@@ -178,20 +182,20 @@ def with_decider(value: bytes, by: str) -> bytes:
 
 
 def format_names(names: Sequence[str]) -> str:
-    """Signals or approvers, for people."""
+    """Format a list of signals or approvers for display, shortening a long one."""
     more = len(names) - names_shown_max
     return ", ".join(names[:names_shown_max]) + (f" and {more} more" if more > 0 else "")
 
 
-# ---- what waits ------------------------------------------------------------------------------------------------
+# ---- waiting steps -----------------------------------------------------------------------------------------
 
 
 WaitingAttemptKey = tuple[int, tuple[int, ...], int]
-"""Segment, loop path and number of an attempt: the number grows when it begins to wait."""
+"""(segment, loop path, attempt number). The number increases when the attempt starts to wait."""
 
 
 def waiting_for(x: Execution, name: str) -> Iterator[tuple[Scope, Attempt]]:
-    """Steps that wait for this signal now, in the order in which they get it."""
+    """Yield the attempts that now wait for this signal, in the order in which they would receive it."""
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
             if attempt.stage == Stage.SIGNAL and attempt.name == name:
@@ -199,12 +203,12 @@ def waiting_for(x: Execution, name: str) -> Iterator[tuple[Scope, Attempt]]:
 
 
 def waiting_attempt_key(scope: Scope, attempt: Attempt) -> WaitingAttemptKey:
-    """Names an attempt while it waits."""
+    """Return the key that identifies an attempt while it waits."""
     return attempt.segment, scope.path, attempt.number
 
 
 def awaited_now(x: Execution) -> set[str]:
-    """Names of the signals that steps of an execution wait for now."""
+    """Return the names of the signals that an execution now waits for."""
     return {
         attempt.name or ""
         for scope in scopes_of(x)
@@ -226,7 +230,7 @@ def has_ended_round(x: Execution, program: Program, segment: int, name: str | No
 
 
 def loop_contains(program: Program, outer: int, segment: int) -> bool:
-    """Is a segment inside the loop that this outer one is, however deep?"""
+    """Return whether `segment` is inside the loop segment `outer`, at any depth."""
     body = program.scope_of[segment]
     while body:
         loop = program.loop_of[body]
@@ -237,8 +241,10 @@ def loop_contains(program: Program, outer: int, segment: int) -> bool:
 
 
 def may_still_wait(x: Execution, program: Program, segment: int, *, is_repeated: bool = False) -> bool:
-    """May a segment yet come to wait: one that does not wait now, and has not waited? `is_repeated`: one that waited
-    may do so again, as the rounds of a `while_loop`."""
+    """Return whether a segment that has not waited yet may still start to wait.
+
+    With `is_repeated`, a segment that has waited may wait again, as in a `while_loop`.
+    """
     if x.ending:
         return False
     body = program.scope_of[segment]
@@ -253,7 +259,7 @@ def may_still_wait(x: Execution, program: Program, segment: int, *, is_repeated:
 
 
 def may_still_wait_in(scope: Scope, program: Program, segment: int, *, is_repeated: bool = False) -> bool:
-    """The same for one of the scopes that it runs in."""
+    """Return whether a segment may still start to wait in this scope."""
     if scope.failed is not None:
         return False
     phase = scope.phases[program.local[segment]] & PHASE_MASK

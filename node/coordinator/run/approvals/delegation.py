@@ -1,8 +1,10 @@
-"""Where several decide, a vote that is handed on stays one vote. Pure, and part of `apply`.
+"""Ensures that a delegated vote counts only once towards a quorum. This module is pure and part of `apply`.
 
-It has a *line*: whose it was, and whom it went to, one after the other. Each of them may use it until one has. Who
-hands it on cuts off those behind them: so a mistyped name strands nothing. Who was cut off has no vote until they are
-handed one again, since `apply` cannot tell whether a group would have given them one of their own.
+A delegated vote has a *chain*: its original owner, followed by each delegate. Anyone in the chain may use it until one
+of them has. Delegating again removes everyone later in the chain, so a mistyped name does not lose the vote.
+
+A person who was removed has no vote until one is delegated to them again, because `apply` cannot tell whether a group
+gives them their own.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from node.coordinator.state.state import Attempt
 
 
 class DelegatedVotes(NamedTuple):
-    """Of one question. `handed`: all whom one ever went to; `decided`: logins that have answered."""
+    """The delegations of one approval. `delegates` has all who ever received a vote, and `decided` all who voted."""
 
     chains: list[list[str]]
     delegates: list[str]
@@ -26,11 +28,11 @@ class DelegatedVotes(NamedTuple):
         return [chain for chain in self.chains if _index_of(chain, name) is not None]
 
     def is_involved(self, name: str) -> bool:
-        """Has this person handed a vote on, or been handed one?"""
+        """Return whether this person has delegated a vote or received one."""
         return bool(self._chains_of(name)) or _index_of(self.delegates, name) is not None
 
     def why_no_vote(self, by: str) -> str:
-        """Why handing on has left this login no vote; "": it has not."""
+        """Return why delegation has left this login without a vote, or "" if it has not."""
         chains = self._chains_of(by)
         if not chains and self.is_involved(by):
             return f"the vote that {by} was handed has been handed back, or taken back"
@@ -40,7 +42,7 @@ class DelegatedVotes(NamedTuple):
         return ""
 
     def why_cannot_delegate(self, by: str, to: str) -> str:
-        """Why `to` cannot be handed the vote of `by`; "": nothing that is known here."""
+        """Return why `by` cannot delegate their vote to `to`, or "" if no reason is known here."""
         if _index_of(self.decided, to) is not None:
             return "has decided already"
         if any(_index_of(chain, by) is None for chain in self._chains_of(to)):
@@ -49,7 +51,7 @@ class DelegatedVotes(NamedTuple):
 
 
 def votes_of(attempt: Attempt) -> DelegatedVotes:
-    """Of an approval that waits."""
+    """Build the delegation chains of a waiting approval."""
     votes = DelegatedVotes([], [], [each.by for each in attempt.decided or ()])
     for activity in attempt.asked.talk if attempt.asked is not None else ():
         if activity.kind != DELEGATED:

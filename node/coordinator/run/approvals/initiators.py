@@ -1,7 +1,7 @@
-"""Who has started an execution: the logins that asked for it, forked it or retried it. Part of `apply`.
+"""Tracks an execution's initiators: the logins that started, forked or retried it. Part of `apply`.
 
-A fork has those of its origin too, and what a step starts those of its own execution. Nobody is among them where a
-schedule or a hook has started it. Approvals may keep them out (counting.py).
+A fork inherits the initiators of its origin, and a child those of its parent. An execution that a schedule or a webhook
+started has none. An approval can exclude initiators from deciding (approval_quorum.py).
 """
 
 from __future__ import annotations
@@ -17,20 +17,21 @@ if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
 initiators_max: Final = 20
-"""Of one execution. More than that are not kept apart: nobody is then known to be none of them."""
+"""The maximum number of initiators tracked per execution. Beyond it, anyone may be an initiator."""
 
 
 def record_initiator(t: Transition, x: Execution) -> None:
-    """The command's caller has begun this execution, or begun it again. What they may do the leader has noted."""
+    """Add the command's caller to the execution's initiators. The leader has already recorded their privileges."""
     if x.started_by is None or len(x.started_by) > initiators_max:
         return
     caller = t.caller
-    if caller is not None and caller.role:  # what has an address and no login has no role
+    if caller is not None and caller.role:  # a caller that has only a URL, and no login, has no role
         by = caller.subject
+    # a backfill, whose requester's privileges are not stored
     elif x.starter is not None and x.starter.by not in (
         "",
         NODE_SUBJECT,
-    ):  # a backfill: what its asker may do is not kept
+    ):
         by, x.by_admin = x.starter.by, True
     else:
         return

@@ -1,6 +1,7 @@
-"""The coordinator's own commands, in a file for each subject. Those of features are in their folders (node/features).
+"""The coordinator's core commands, with one module per subject. Read `executions.py` first.
 
-Tags below 200 are given; a feature takes the next free ones.
+The commands of features are in their folders (node/features). Tags below 200 are reserved, and a feature uses the next
+free ones.
 """
 
 from __future__ import annotations
@@ -104,7 +105,7 @@ CORE: Final = Schema(
         if isinstance(each, type) and issubclass(each, Command) and each is not Command
     ),
 )
-"""Without any feature."""
+"""The schema of the core tables and commands, without any feature."""
 
 __all__ = [
     "CORE",

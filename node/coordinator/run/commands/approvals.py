@@ -1,4 +1,4 @@
-"""What people say about an open question, short of answering it."""
+"""The command for acting on an open approval request without deciding it."""
 
 from __future__ import annotations
 
@@ -28,8 +28,11 @@ _OPERATIONS: Final = {
 
 
 class PostApprovalMessage(Command, frozen=True, tag=39):
-    """Hand a question on, ask whoever has started its execution, or reply to that. The leader has judged who may; what
-    another command may have changed since is looked at again. `key`: a repetition under it changes nothing."""
+    """Delegate an approval, ask the execution's initiators for clarification, or reply to such a request.
+
+    The leader has authorized the caller. Conditions that another command may have changed since are checked again.
+    `key` is an idempotency key.
+    """
 
     feature_level = 6
     id: str
@@ -37,7 +40,7 @@ class PostApprovalMessage(Command, frozen=True, tag=39):
     place: WaitingAttemptKey
     kind: str
     by: str
-    to: str  # whom it is handed on to
+    to: str  # the delegate
     text: bytes | None
     key: str
 
@@ -70,7 +73,8 @@ class PostApprovalMessage(Command, frozen=True, tag=39):
                 and (why := votes_of(attempt).why_cannot_delegate(self.by, self.to))
             ):
                 return CommandRefused("conflict", f"it cannot be handed on: {self.to} {why}")
-            if sum(bool(activity.by) for activity in approval.talk) >= talk_max:  # the last reply still fits
+            # a final reply is still allowed
+            if sum(bool(activity.by) for activity in approval.talk) >= talk_max:
                 text = (
                     f"it was handed on, asked back or replied to {talk_max} times (limit talk_max): answer it"
                 )

@@ -1,4 +1,4 @@
-"""Circuit breakers, and the attempts that they hold."""
+"""Commands for circuit breakers and the attempts that they block."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from node.coordinator.state.state import AttemptKey, Stage
 
 
 class MoveBreaker(InternalCommand, frozen=True, tag=60):
-    """Open a breaker, let a probe through, or close it; nothing if it has moved since `since` (0: closed), or is
-    forced."""
+    """Open, half-open or close a circuit breaker.
+
+    This does nothing if the breaker is forced, or has changed since `since` (0 means that it was closed).
+    """
 
     tenant: str
     step_type: str
@@ -34,7 +36,7 @@ class MoveBreaker(InternalCommand, frozen=True, tag=60):
 
 
 class ForceBreaker(Command, frozen=True, tag=61):
-    """An operator opens or closes a breaker until further notice; `auto`: it decides by itself again."""
+    """Force a breaker open or closed until further notice. `auto` returns it to automatic control."""
 
     tenant: str
     step_type: str
@@ -55,7 +57,7 @@ class ForceBreaker(Command, frozen=True, tag=61):
 
 
 class ParkAttempts(InternalCommand, frozen=True, tag=62):
-    """These were not handed out: their breaker is open."""
+    """Park attempts that were not dispatched because their breaker is open."""
 
     breaker: str
     attempts: list[AttemptKey]
@@ -70,7 +72,9 @@ class ParkAttempts(InternalCommand, frozen=True, tag=62):
 
 
 class ReleaseAttempts(InternalCommand, frozen=True, tag=63):
-    """Some of what a breaker holds goes on, the oldest executions first. `count` 0: as many as one command may."""
+    """Release attempts that a breaker blocks, oldest executions first. A `count` of 0 means the maximum per
+    command.
+    """
 
     breaker: str
     count: int = 0

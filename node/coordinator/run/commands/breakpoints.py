@@ -1,4 +1,6 @@
-"""Steps that are held at breakpoints. What makes and ends breakpoints is in node/features/breakpoints."""
+"""Commands for steps that are paused at breakpoints. node/features/debugging/breakpoints creates and removes
+breakpoints.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +20,10 @@ from node.values.references import is_object
 
 
 class Continue(Command, frozen=True, tag=410):
-    """What is held of an execution goes on: all, or that of this step, or under this loop path. `input`, where that is
-    one step: the value that it gets. A repetition under `key` changes nothing."""
+    """Continue an execution's steps that are paused at breakpoints, optionally filtered by `step` and `path`.
+
+    `input` replaces the input, and requires that exactly one step is selected. `key` is an idempotency key.
+    """
 
     feature_level = BREAKPOINTS_LEVEL
     id: str
@@ -30,7 +34,7 @@ class Continue(Command, frozen=True, tag=410):
     reason: str
     key: str
     claimed_by: str = ""
-    migrations: int = 0  # `times_migrated` when `input` was judged
+    migrations: int = 0  # `times_migrated` when `input` was validated
 
     def apply(self, t: Transition) -> CommandResponse:
         x = t.state.executions.get(self.id)
@@ -61,7 +65,7 @@ class Continue(Command, frozen=True, tag=410):
         return x
 
     def selected_attempts(self, x: Execution, program: Program) -> list[tuple[Scope, Attempt, str]]:
-        """The attempts that go on, each with its step. Raises Refusal."""
+        """Return the attempts to continue, each with its scope and step. Raises `Refusal`."""
         paused = [(scope, attempt, stop.step) for scope, attempt, stop in attempts_at_breakpoints(x)]
         paused.sort(key=lambda each: (each[1].segment, each[0].path))
         if not paused:
@@ -92,7 +96,7 @@ class Continue(Command, frozen=True, tag=410):
 
 
 class RecordBreakpointProblem(InternalCommand, frozen=True, tag=411):
-    """The condition of a breakpoint could not be evaluated. The first such text stays."""
+    """Record that a breakpoint's condition could not be evaluated. Only the first message is stored."""
 
     feature_level = BREAKPOINTS_LEVEL
     tenant: str

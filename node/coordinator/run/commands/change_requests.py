@@ -1,4 +1,4 @@
-"""Calls that wait until others have agreed."""
+"""Commands for change requests: API calls that wait for four-eyes approval."""
 
 from __future__ import annotations
 
@@ -31,18 +31,18 @@ from node.values.classified_format import encode_classes, key_scope_of
 
 
 class StoreChangeRequest(Command, frozen=True, tag=150):
-    """Keep a call until then. The answer is its number; the same call again is the same request."""
+    """Store a call as a change request, and respond with its number. A repeated call gets the same number."""
 
     feature_level = 5
     tenant: str
     request: ChangeRequest
-    key: NewDataKey | None = None  # of `request.sealed`, from feature level 8 on
+    key: NewDataKey | None = None  # the key of `request.encrypted_body`; from feature level 8 on
 
     def apply(self, t: Transition) -> CommandResponse:
         request, key = replace(self.request, at=t.now), self.key
         number = t.state.requests.add(self.tenant, request, t.state.limits.requests)
         if key is not None and t.state.requests[self.tenant, number] is request:
-            ended = int(request.until + DUE_S)  # no class has had its time while it may be carried out
+            ended = int(request.until + DUE_S)  # no data class expires while it can be executed
             row = KeyRow(self.tenant, encode_classes(key.classes), key.seed, key.subjects, ended=ended)
             t.state.key_rows.add(key.id, replace(row, kept=f"rq-{number}", follows=key.follows))
         return number
@@ -52,7 +52,7 @@ class StoreChangeRequest(Command, frozen=True, tag=150):
 
 
 class EraseChangeRequestKeys(InternalCommand, frozen=True, tag=222):
-    """These requests are over: what was marked in them goes, with its row of keys."""
+    """Erase the classified data and the key rows of change requests that have ended or expired."""
 
     feature_level = 8
     requests: list[tuple[str, int]]
@@ -74,14 +74,14 @@ class EraseChangeRequestKeys(InternalCommand, frozen=True, tag=222):
 
 
 class AddChangeApproval(Command, frozen=True, tag=151):
-    """One more has agreed. `lost`: who has, and does not count any more."""
+    """Add one approval to a change request. `lost` names earlier approvers who no longer count."""
 
     feature_level = 5
     tenant: str
     number: int
     agreed: ChangeApproval
     lost: tuple[str, ...] = ()
-    about: str = ""  # what was asked for
+    about: str = ""  # describes the requested call
 
     def apply(self, t: Transition) -> CommandResponse:
         request = t.state.requests.require_status(self.tenant, self.number, WAITING)
@@ -89,7 +89,7 @@ class AddChangeApproval(Command, frozen=True, tag=151):
         if any(self.agreed.may_be_same_person(each) for each in valid):
             raise Refusal("conflict", f"{self.agreed.by} has agreed already")
         request = replace(request, agreed=(*valid, replace(self.agreed, at=t.now)))
-        if request.urgent and not request.missing():  # it was carried out before
+        if request.urgent and not request.missing():  # it has already been executed
             request = replace(request, status=DONE, ended_at=t.now, body=b"")
         elif not request.missing():
             request = replace(request, status=AGREED, agreed_at=t.now)
@@ -101,8 +101,10 @@ class AddChangeApproval(Command, frozen=True, tag=151):
 
 
 class ExpediteChangeRequest(Command, frozen=True, tag=157):
-    """It cannot wait: it is carried out, and the agreement follows. `until`: so long whoever asked may do more of the
-    kind."""
+    """Allow an urgent change request to be executed now and approved afterwards.
+
+    The requester may make similar calls until `until`.
+    """
 
     feature_level = 5
     tenant: str
@@ -118,7 +120,7 @@ class ExpediteChangeRequest(Command, frozen=True, tag=157):
         request = replace(
             request, status=AGREED, urgent=self.reason, agreed_at=t.now, urgent_until=self.until
         )
-        if not request.is_sent_again:  # else it would pass by the grant, and not as this request
+        if not request.is_sent_again:  # a resent call would use the grant instead of this request
             _add_urgent_grant(t, self.tenant, self.number, request)
         t.state.requests[self.tenant, self.number] = request
         return request
@@ -128,8 +130,10 @@ class ExpediteChangeRequest(Command, frozen=True, tag=157):
 
 
 class CloseChangeRequest(Command, frozen=True, tag=152):
-    """It waits no more: refused, withdrawn, expired, or void. What was urgent is done: others may refuse it still, and
-    then no more of the kind may go."""
+    """End a change request as refused, withdrawn, expired or void.
+
+    An urgent request can still be refused after it was executed, which revokes the permission for similar calls.
+    """
 
     feature_level = 5
     tenant: str
@@ -159,8 +163,10 @@ class CloseChangeRequest(Command, frozen=True, tag=152):
 
 
 class RequireMoreApprovals(Command, frozen=True, tag=159):
-    """More rules ask for an agreement than were seen when it came: it waits again. `counts`: (who has agreed, rule)
-    where they are asked by one of these, too."""
+    """Make an approved request wait again, because more policy rules apply than were known when it was made.
+
+    `counts` has an (approver, rule) pair for each existing approval that also counts for a new rule.
+    """
 
     feature_level = 5
     tenant: str
@@ -169,7 +175,7 @@ class RequireMoreApprovals(Command, frozen=True, tag=159):
     counts: tuple[tuple[str, str], ...]
     until: float
     about: str = ""
-    lost: tuple[str, ...] = ()  # as in AgreeTo
+    lost: tuple[str, ...] = ()  # as in `AddChangeApproval`
 
     def apply(self, t: Transition) -> CommandResponse:
         request = t.state.requests.require_status(self.tenant, self.number, AGREED)
@@ -180,7 +186,7 @@ class RequireMoreApprovals(Command, frozen=True, tag=159):
             for each in request.agreed
             if each.by not in self.lost
         )
-        if not more:  # another node has found them, too
+        if not more:  # another node has already added them
             return request
         request = replace(request, asked=(*request.asked, *more), agreed=approvals)
         if request.missing():
@@ -194,7 +200,7 @@ class RequireMoreApprovals(Command, frozen=True, tag=159):
 
 
 class RefreshRequestLogin(InternalCommand, frozen=True, tag=160):
-    """Who has asked for a call, or agreed to it, has another role or other groups by now."""
+    """Update the role and groups of a change request's requester or approver."""
 
     feature_level = 5
     tenant: str
@@ -222,7 +228,7 @@ class RefreshRequestLogin(InternalCommand, frozen=True, tag=160):
 
 
 class StoreChangeResponse(InternalCommand, frozen=True, tag=161):
-    """What a call has answered, when this `carrier` has carried it out."""
+    """Store the response of a change request's call, if this `carrier` executed it."""
 
     feature_level = 5
     tenant: str
@@ -238,8 +244,11 @@ class StoreChangeResponse(InternalCommand, frozen=True, tag=161):
 
 
 class ClaimChangeRequest(InternalCommand, frozen=True, tag=153):
-    """Stands before each command that a request leads to, and lets those of one `carrier` pass ("": there are none),
-    if what it is about is as it was."""
+    """Claim an approved change request for one executor, `carrier`. This precedes each command of the call.
+
+    That command is rejected if another executor has the claim or the target has changed. `carrier` is "" if the call
+    has no commands.
+    """
 
     feature_level = 5
     tenant: str
@@ -259,7 +268,7 @@ class ClaimChangeRequest(InternalCommand, frozen=True, tag=153):
             raise Refusal("conflict", why, refuses_next=True)
         if request.urgent:
             if request.is_sent_again:
-                with suppress(Refusal):  # the call itself goes all the same
+                with suppress(Refusal):  # the call itself proceeds even without the grant
                     _add_urgent_grant(t, self.tenant, self.number, request)
             done = replace(request, status=WAITING, until=t.now + DUE_S, carrier=self.carrier)
         else:
@@ -271,7 +280,7 @@ class ClaimChangeRequest(InternalCommand, frozen=True, tag=153):
 
 
 def revert_unused_claims(t: Transition) -> None:
-    """At the end of a batch: requests whose commands were all refused are not carried out."""
+    """Restore the change requests whose commands were all rejected. Call this at the end of a batch."""
     passed = {key for index, key, _ in t.carried if type(t.fx.answers[index]) is not CommandRefused}
     for _, key, before in t.carried:
         if before is not None and key not in passed:
@@ -281,7 +290,7 @@ def revert_unused_claims(t: Transition) -> None:
 
 
 def _add_urgent_grant(t: Transition, tenant: str, number: int, request: ChangeRequest) -> None:
-    """More of its kind may go before an agreement. Raises Refusal."""
+    """Allow the requester to make similar calls before approval. Raises `Refusal`."""
     caller, rules = request.caller, tuple(required.rule for required in request.asked)
     who, until = login_of(caller.subject), request.urgent_until
     grant = TemporaryGrant(
@@ -291,16 +300,16 @@ def _add_urgent_grant(t: Transition, tenant: str, number: int, request: ChangeRe
 
 
 def _revoke_urgent_grant(t: Transition, tenant: str, number: int) -> None:
-    """No more of its kind may go before an agreement."""
+    """Revoke the requester's permission to make similar calls before approval."""
     if (tenant, urgent_grant_id(number)) in t.state.rights.grants:
         t.state.rights.revoke_grant(tenant, urgent_grant_id(number))
 
 
 def urgent_grant_id(number: int) -> str:
-    """Its id, where a call was urgent."""
+    """Return the id of the grant that belongs to an urgent change request."""
     return f"g-rq-{number}"
 
 
 _AUDIT_ACTIONS: Final = {"refused": "refuseDecision", "withdrawn": "withdrawDecision", "void": "voidDecision"}
 _ALLOWED_FROM: Final = {"void": (AGREED,), "withdrawn": (WAITING, AGREED)}
-"""In which status a request may end so, where it is not that of one that waits."""
+"""The statuses from which each final status can be reached. The default is `WAITING`."""

@@ -1,4 +1,4 @@
-"""Dead letters: steps that failed for good, and what people decide about them."""
+"""Commands that redrive, purge and resolve dead letters."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node.values.references import is_object
 
 
 class RedriveDeadLettersCommand(Command, frozen=True, tag=40):
-    """Try the steps of these dead letters again. `edited`, for one letter: the value that the step gets."""
+    """Retry the steps of these dead letters. For a single one, `edited` replaces the step's input."""
 
     numbers: list[int]
     edited: bytes | None = None
@@ -51,7 +51,7 @@ class RedriveDeadLettersCommand(Command, frozen=True, tag=40):
 
 
 class PurgeDeadLettersCommand(Command, frozen=True, tag=41):
-    """The steps of these dead letters fail after all, but for those that are held."""
+    """Purge these dead letters and fail their steps, except for those under legal hold."""
 
     numbers: list[int]
 
@@ -77,7 +77,7 @@ class PurgeDeadLettersCommand(Command, frozen=True, tag=41):
 
 
 class ResolveDeadLetterCommand(Command, frozen=True, tag=42):
-    """A value takes the place of the result that the step of this dead letter does not have."""
+    """Complete the step of a dead letter with a supplied result."""
 
     number: int
     value: bytes
@@ -104,7 +104,7 @@ class ResolveDeadLetterCommand(Command, frozen=True, tag=42):
 
 
 def _find_step(t: Transition, number: int) -> tuple[Execution, Program, Scope, Attempt] | None:
-    """The step that waits as this letter; None if it waits no more."""
+    """Return the step that waits as this dead letter, or None if the dead letter is gone."""
     letter = t.state.deadletters.letters.get(number)
     if letter is None:
         return None

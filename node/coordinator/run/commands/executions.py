@@ -1,4 +1,4 @@
-"""Executions: what starts them, what their attempts report, what they are told."""
+"""Commands that start, signal and cancel executions, and that report on their attempts and timers."""
 
 from __future__ import annotations
 
@@ -52,21 +52,22 @@ class Start(Command, frozen=True, tag=1, gc=False):
     tenant: str
     timeout_s: float  # of the whole execution; 0: none
     key: str | None = None  # idempotency key
-    digest: bytes = b""  # of what the key stands for
-    keys: list[str] | None = None  # of policies; None: there are none, or they are computed of `context`
+    digest: bytes = b""  # of the request, to detect a reused key
+    keys: list[str] | None = None  # policy keys; None: there are none, or they come from `context`
     trace: str = ""  # see trace_ids; with a `tracestate` from feature level 2 on
     starter: TriggerOrigin | None = None  # from feature level 4 on, as is `claim`
-    claim: bytes = b""  # what the starter's table wants to know of it
+    claim: bytes = b""  # data for the trigger's table
     by_admin: bool = False  # see `Execution.by_admin`; from feature level 5 on
-    row: NewDataKey | None = None  # of its marked values; from feature level 8 on
+    row: NewDataKey | None = None  # the key for its classified values; from feature level 8 on
     label: str = ""  # see `Execution`; from feature level 10 on, as is `draw`
     draw: int = NO_DRAW
-    refused: str = ""  # why it fails before it begins, and only keeps its inputs; from feature level 11 on
-    passes_budgets: bool = False  # it tells of one; from feature level 14 on
+    # If set, it fails with this message and only stores its inputs. From feature level 11 on.
+    refused: str = ""
+    passes_budgets: bool = False  # it is a budget notification; from feature level 14 on
 
     def apply(self, t: Transition) -> CommandResponse:
         state = t.state
-        if self.key is not None:  # before all else: the workflow may be another one by now, or gone
+        if self.key is not None:  # first, because the workflow may have changed or been deleted
             earlier = response_if_repeated(state, self)
             if earlier is not None:
                 return earlier
@@ -91,7 +92,8 @@ class Start(Command, frozen=True, tag=1, gc=False):
             starter = claimed
         elif full:
             return CommandRefused("overloaded", full, limit="concurrency.max")
-        elif state.budgets and not self.passes_budgets:  # a starter's is held: nobody would send it again
+        elif state.budgets and not self.passes_budgets:
+            # a trigger's start waits instead, as nobody would retry it
             refused = t.refusal_by_budget(self.tenant, self.workflow_id, self.priority)
             if refused is not None:
                 return refused
@@ -151,7 +153,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
 
 
 class _AttemptCommand(InternalCommand, frozen=True):
-    """About one attempt: what they all begin with."""
+    """The base of commands about one attempt, with the fields that identify it."""
 
     id: str
     segment: int
@@ -159,18 +161,18 @@ class _AttemptCommand(InternalCommand, frozen=True):
     attempt: int
 
     def active(self, t: Transition) -> tuple[Execution, Program, Scope, Attempt] | None:
-        """The attempt, while it is the current one and is with the leader or a worker."""
+        """Find the attempt, if it is still current and active."""
         found = t.find(self.id, self.segment, self.path, self.attempt, self)
         return found if found is not None and found[3].stage == Stage.ACTIVE else None
 
 
 class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
-    """An attempt reported. Valid only while it is the current one."""
+    """Apply the result that an attempt reported. It is ignored unless the attempt is still current."""
 
     result: SegmentResult
-    heartbeat: bytes | None = None  # details of its last one, for the attempt that follows a failure
-    node: str | None = None  # that ran it; from feature level 13 on
-    held_us: UsageAmount = 0  # as `Occupied` has it; from feature level 14 on
+    heartbeat: bytes | None = None  # the last heartbeat's details, for a retry
+    node: str | None = None  # the node that ran it; from feature level 13 on
+    held_us: UsageAmount = 0  # see `Occupied`; from feature level 14 on
 
     def apply(self, t: Transition) -> CommandResponse:
         result = self.result
@@ -204,14 +206,14 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
 
 
 class Lost(_AttemptCommand, frozen=True, tag=3):
-    """An attempt ended without a result, and may have run. `at_fault`: it took its runner with it."""
+    """Report an attempt that ended without a result and may have run. `at_fault` means that it crashed its runner."""
 
     code: str
     reason: str
     at_fault: bool
     heartbeat: bytes | None = None
-    node: str | None = None  # that had it, where that is known; from feature level 13 on
-    held_us: UsageAmount = 0  # from its hand-out on; from feature level 14 on
+    node: str | None = None  # the node that had it, if known; from feature level 13 on
+    held_us: UsageAmount = 0  # time since dispatch; from feature level 14 on
 
     def apply(self, t: Transition) -> CommandResponse:
         found = self.active(t)
@@ -226,7 +228,7 @@ class Lost(_AttemptCommand, frozen=True, tag=3):
 
 
 class Withdrawn(_AttemptCommand, frozen=True, tag=4):
-    """An attempt of an ending execution was never handed out."""
+    """Report that an attempt of an ending execution was never dispatched."""
 
     def apply(self, t: Transition) -> CommandResponse:
         found = self.active(t)
@@ -236,7 +238,7 @@ class Withdrawn(_AttemptCommand, frozen=True, tag=4):
 
 
 class AttemptWithheld(_AttemptCommand, frozen=True, tag=33):
-    """An attempt of a paused execution was never handed out."""
+    """Report that an attempt of a paused execution was never dispatched."""
 
     def apply(self, t: Transition) -> CommandResponse:
         found = self.active(t)
@@ -246,7 +248,10 @@ class AttemptWithheld(_AttemptCommand, frozen=True, tag=33):
 
 
 class TimerFired(_AttemptCommand, frozen=True, tag=5):
-    """The `due` of an attempt, or of its question, has come; segment -1: the execution's own deadline."""
+    """Fire the timer of an attempt or of its approval request.
+
+    Segment -1 is the execution's deadline, and other negative segments are the `…_TIMER` constants.
+    """
 
     def apply(self, t: Transition) -> CommandResponse:
         if self.segment == BREAKPOINT_TIMER:
@@ -284,7 +289,7 @@ class TimerFired(_AttemptCommand, frozen=True, tag=5):
 
 
 class GrantWrites(InternalCommand, frozen=True, tag=6):
-    """Write attempts above the window may be dispatched now."""
+    """Allow write attempts beyond the write window to be dispatched."""
 
     attempts: list[AttemptKey]
 
@@ -304,7 +309,7 @@ class GrantWrites(InternalCommand, frozen=True, tag=6):
 
 
 class Cancel(Command, frozen=True, tag=7):
-    """Start nothing more of this execution; it ends when what runs has reported."""
+    """Cancel an execution. It starts no more steps, and ends when the running ones have reported."""
 
     id: str
     reason: str
@@ -328,22 +333,22 @@ class Cancel(Command, frozen=True, tag=7):
 
 
 class Signal(Command, frozen=True, tag=8):
-    """Hand a value to the step that waits for `name`, or keep it until one does.
+    """Deliver a value to the step that waits for `name`, or buffer it until one does.
 
-    From feature level 2 on it says what it was judged for, and counts only while that is so: the attempt that is to get
-    it, or segments of which one may yet come to wait for it.
+    From feature level 2 on, the command names the target that the leader validated it for: the attempt `to`, or
+    `segments` that may still wait for it. It is rejected if that target is no longer valid.
     """
 
     id: str
     name: str
     payload: bytes
-    key: str | None = None  # a repetition under the same key changes nothing
-    by: str = ""  # the login of who sent it
+    key: str | None = None  # idempotency key
+    by: str = ""  # the sender's login
     to: tuple[int, tuple[int, ...], int] | None = (
         None  # segment, loop path and number of an attempt that waits
     )
     segments: list[int] | None = None  # None: any name will do
-    migrations: int = 0  # `times_migrated` when it was judged; from feature level 10 on
+    migrations: int = 0  # `times_migrated` when it was validated; from feature level 10 on
 
     def apply(self, t: Transition) -> CommandResponse:
         x = t.state.executions.get(self.id)
@@ -364,9 +369,8 @@ class Signal(Command, frozen=True, tag=8):
             return CommandRefused(
                 "overloaded", f"execution {x.id} has {waiting} unread signals", limit="signals_max"
             )
-        if (
-            x.held + len(self.payload) > limits.signal_bytes_max
-        ):  # else they fit: they are a part of what it holds
+        # buffered signals are part of `held`, so otherwise they fit
+        if x.held + len(self.payload) > limits.signal_bytes_max:
             stored_bytes = sum(len(payload) for queue in (x.signals or {}).values() for payload in queue)
             if stored_bytes + len(self.payload) > limits.signal_bytes_max:
                 text = f"execution {x.id} has {stored_bytes} bytes of unread signals"
@@ -392,7 +396,7 @@ class Signal(Command, frozen=True, tag=8):
             x.signal_ids = x.signal_ids or {}
             x.signal_ids[self.key] = None
             if len(x.signal_ids) > limits.signals_max:
-                del x.signal_ids[next(iter(x.signal_ids))]  # the oldest: repetitions come soon
+                del x.signal_ids[next(iter(x.signal_ids))]  # evict the oldest; repetitions arrive soon
         about: dict[str, Any] = {"name": self.name, "by": self.by, "_key": self.key}
         entry = operation_entry(t.now, "signal_received", **about) if self.by else None
         x.journal.append(entry or JournalEntry(EntryKind.SIGNALLED, t.now, text=self.name))
@@ -406,7 +410,7 @@ class Signal(Command, frozen=True, tag=8):
 def _vote_refusal(
     x: Execution, program: Program, command: Signal, to: tuple[Scope, Attempt] | None, bytes_max: int
 ) -> CommandRefused | None:
-    """Why a decision cannot be counted: the same person has decided since the leader judged it, or too much is kept."""
+    """Return a refusal if the same person has voted since the leader's check, or the stored votes are too large."""
     receiver = to or next(waiting_for(x, command.name), None)
     if receiver is None:
         segments = command.segments
@@ -421,7 +425,7 @@ def _vote_refusal(
         or x.held + size <= bytes_max
         or not needs_more_votes(program, receiver[1], command.payload)
     ):
-        return None  # the last one always fits: it frees what the others take
+        return None  # the final vote always fits, because it frees the others
     stored_bytes = pending_vote_bytes(x)
     if stored_bytes + size <= bytes_max:
         return None
@@ -430,7 +434,7 @@ def _vote_refusal(
 
 
 def _is_awaited(x: Execution, program: Program, command: Signal) -> bool:
-    """Does a signal that is for no attempt alone still find a step, now or later?"""
+    """Return whether a signal without a target attempt can still reach a step, now or later."""
     if command.to is not None:
         return False
     if command.segments is None or next(waiting_for(x, command.name), None) is not None:

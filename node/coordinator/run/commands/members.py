@@ -1,4 +1,4 @@
-"""Who belongs to the cluster, what its members may do, and the queues that are paused."""
+"""Commands for cluster membership, trust, the feature level, HTTP clients and paused queues."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from node.tenants import name_of
 
 
 class CreateToken(Command, frozen=True, tag=14):
-    """Let so many nodes join who show a secret with this hash."""
+    """Create a join token that admits up to `uses_max` nodes. `hash` is the hash of its secret."""
 
     hash: bytes
     role: TokenRole
@@ -41,7 +41,7 @@ class CreateToken(Command, frozen=True, tag=14):
 
 
 class RevokeToken(Command, frozen=True, tag=15):
-    """Nobody joins with it any more."""
+    """Revoke a join token."""
 
     hash: bytes
 
@@ -54,14 +54,14 @@ class RevokeToken(Command, frozen=True, tag=15):
 
 
 class AdmitMember(Command, frozen=True, tag=16):
-    """A node asks to become a member, and shows a token. Its `key` tells a repetition from another node."""
+    """Admit a node that presents a join token. The member's `key` distinguishes a repetition from another node."""
 
     token_hash: bytes
     member: ClusterMember
 
     def apply(self, t: Transition) -> CommandResponse:
         _check_level(t, self.member)
-        if t.state.level >= REGIONS_LEVEL:  # who has no token is told nothing of regions
+        if t.state.level >= REGIONS_LEVEL:  # token first, so that errors reveal no regions to strangers
             t.state.membership.check_token(self.token_hash, self.member, t.now)
             check_member_site(t.state.membership.members, self.member)
         return t.state.membership.admit(self.token_hash, self.member, t.now, t.state.limits.members)
@@ -71,7 +71,7 @@ class AdmitMember(Command, frozen=True, tag=16):
 
 
 class MemberUp(InternalCommand, frozen=True, tag=17):
-    """A member reports to the leader. With no members at all: the founder."""
+    """Record a member's report to the leader. In an empty cluster, the node becomes the founder."""
 
     id: str
     address: str
@@ -81,7 +81,7 @@ class MemberUp(InternalCommand, frozen=True, tag=17):
     slots: int
     queues: list[str] | None
     labels: dict[str, str]
-    level: int = 1  # the highest feature level that it speaks
+    level: int = 1  # the highest feature level that it supports
     offer: ResourceOffer | None = None  # from feature level 14 on
 
     def apply(self, t: Transition) -> CommandResponse:
@@ -105,7 +105,7 @@ class MemberUp(InternalCommand, frozen=True, tag=17):
 
 
 class MemberDown(InternalCommand, frozen=True, tag=18):
-    """A member is lost, or has ended."""
+    """Mark a member as down because it was lost or has stopped."""
 
     id: str
 
@@ -115,7 +115,7 @@ class MemberDown(InternalCommand, frozen=True, tag=18):
 
 
 class CountNodeTime(InternalCommand, frozen=True, tag=380):
-    """The members that are up have been so since the last count (state/node_time.py)."""
+    """Add the time since the last count to the uptime of the members that are up."""
 
     feature_level = COST_LEVEL
 
@@ -131,7 +131,7 @@ def _count_node_time(t: Transition) -> None:
 
 
 class DrainMember(Command, frozen=True, tag=19):
-    """A member gets no new work; off: it does again."""
+    """Start or stop draining a member. A draining member gets no new work."""
 
     id: str
     on: bool
@@ -144,7 +144,9 @@ class DrainMember(Command, frozen=True, tag=19):
 
 
 class DrainMemberWithin(Command, frozen=True, tag=395):
-    """A member gets no new work, and will be gone in so many seconds (leader/departures.py)."""
+    """Drain a member that will be shut down in `within_s` seconds
+    (node/coordinator/leader/workers/drain_deadlines.py).
+    """
 
     feature_level = COST_LEVEL
     id: str
@@ -158,7 +160,7 @@ class DrainMemberWithin(Command, frozen=True, tag=395):
 
 
 class PauseMember(Command, frozen=True, tag=38):
-    """A member gets no new work, and stays; off: it does again."""
+    """Pause or resume dispatching to a member, which stays in the cluster."""
 
     id: str
     on: bool
@@ -175,7 +177,7 @@ class PauseMember(Command, frozen=True, tag=38):
 
 
 class RemoveMember(Command, frozen=True, tag=20):
-    """Forget a member for ever. `revoked`: what it knows is replaced, gossip's keys and the CA."""
+    """Remove a member permanently. With `revoked`, the gossip keys and the CA are also rotated."""
 
     id: str
     revoked: bool = False
@@ -194,7 +196,7 @@ class RemoveMember(Command, frozen=True, tag=20):
 
 
 class SetTrust(Command, frozen=True, tag=120):
-    """The next step in the replacement of a CA or of gossip's keys (state/trust.py)."""
+    """Apply the next step in a rotation of the CA or the gossip keys (node/coordinator/state/cluster/trust.py)."""
 
     trust: Trust
 
@@ -206,7 +208,7 @@ class SetTrust(Command, frozen=True, tag=120):
 
 
 class RaiseLevel(InternalCommand, frozen=True, tag=23):
-    """Every member speaks this feature level: from here on the log may have what it brings."""
+    """Raise the cluster's feature level, if every member supports the new level."""
 
     level: int
 
@@ -225,7 +227,7 @@ class RaiseLevel(InternalCommand, frozen=True, tag=23):
 
 
 class SetNamedClient(Command, frozen=True, tag=21):
-    """Keep the spec of a named HTTP client."""
+    """Store the spec of a named HTTP client."""
 
     name: str
     spec: bytes
@@ -241,7 +243,7 @@ class SetNamedClient(Command, frozen=True, tag=21):
 
 
 class DeleteNamedClient(Command, frozen=True, tag=22):
-    """Forget a named HTTP client."""
+    """Delete a named HTTP client."""
 
     name: str
 
@@ -254,7 +256,7 @@ class DeleteNamedClient(Command, frozen=True, tag=22):
 
 
 class PauseQueue(Command, frozen=True, tag=37):
-    """Hand out nothing of a queue; off: do again."""
+    """Pause or resume dispatching from a queue."""
 
     queue: str
     on: bool

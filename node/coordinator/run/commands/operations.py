@@ -1,7 +1,8 @@
-"""What operators do to one execution.
+"""Commands with which operators pause, resume, terminate, retry or fork an execution, or skip a step.
 
-Each command has the key of its operation. An execution remembers the last ones: a repetition is answered like the
-first time, and changes nothing. What does not fit the state is refused with a text that says what would.
+Each command has an idempotency key, and an execution remembers the most recent ones. A repetition gets the same
+response and changes nothing. A command that is invalid in the current state is refused with a message that suggests
+what to do.
 """
 
 from __future__ import annotations
@@ -45,17 +46,17 @@ from node.language.messages import NewDataKey, StepError
 
 
 class _OperatorCommand(Command, frozen=True):
-    """What an operator asks of one execution. `key`: of the operation; a repetition under it changes nothing."""
+    """The base of operator commands on one execution. `key` is the operation's idempotency key."""
 
     id: str
     by: str
     reason: str
     key: str
-    claimed_by: str = ""  # who else they said to be; here and below from feature level 2 on
+    claimed_by: str = ""  # an unverified name; in all commands here, from feature level 2 on
 
 
 class Pause(_OperatorCommand, frozen=True, tag=30):
-    """Hand out nothing more of an execution."""
+    """Stop dispatching an execution's tasks."""
 
     def apply(self, t: Transition) -> CommandResponse:
         x = _live(t, self.id)
@@ -77,7 +78,7 @@ class Pause(_OperatorCommand, frozen=True, tag=30):
 
 
 class Resume(_OperatorCommand, frozen=True, tag=31):
-    """Hand out again."""
+    """Resume dispatching a paused execution's tasks."""
 
     def apply(self, t: Transition) -> CommandResponse:
         x = _live(t, self.id)
@@ -97,7 +98,7 @@ class Resume(_OperatorCommand, frozen=True, tag=31):
 
 
 class Terminate(_OperatorCommand, frozen=True, tag=32):
-    """End an execution now, with those that it waits for; reports that come later find nothing."""
+    """End an execution immediately, together with the children that it waits for. Later reports are ignored."""
 
     def apply(self, t: Transition) -> CommandResponse:
         x = _live(t, self.id)
@@ -117,7 +118,9 @@ class Terminate(_OperatorCommand, frozen=True, tag=32):
 
 
 class Revive(Command, frozen=True, tag=34):
-    """Bring a failed execution back: its record as history has it. `step`: gets `value` as its result, -1: none."""
+    """Retry a failed execution from its history `record`. Unless `step` is -1, that step gets `value` as
+    its result.
+    """
 
     id: str
     record: bytes
@@ -154,11 +157,11 @@ class Revive(Command, frozen=True, tag=34):
             t.retain_payloads(x, self.value)
             x.outputs[self.step] = self.value
             if state.level >= 3:
-                t.discard_loop_progress(x, x, segment)  # what its items have done counts no more
+                t.discard_loop_progress(x, x, segment)  # the supplied result replaces its progress
             resolved_by_person(x, program, segment, ())
             _record_skip(t, x, program, segment, (), self)
         if x.starter is not None and not any(x.phases):
-            t.begin(x, program)  # it never began: it still needs its turn, and what it comes after
+            t.begin(x, program)  # it never started, so it must pass its trigger's admission
         else:
             t.begin_again(x, program)
         return x
@@ -203,9 +206,8 @@ class SkipStep(Command, frozen=True, tag=35):
         if attempt.stage == Stage.BREAKPOINT and (
             not is_alone or program.cannot_resolve(segment, scope.outputs)
         ):
-            t.continue_from_breakpoint(
-                x, program, scope, attempt, attribution_of(self), result=self.value
-            )  # a runner does the rest
+            # a runner does the rest
+            t.continue_from_breakpoint(x, program, scope, attempt, attribution_of(self), result=self.value)
             return x
         _record_skip(t, x, program, segment, self.path, self)
         t.supply_result(x, program, scope, attempt, self.value)
@@ -216,7 +218,7 @@ class SkipStep(Command, frozen=True, tag=35):
 
 
 class Fork(Command, frozen=True, tag=36):
-    """Accept an execution that has results of another one. `record`: what it takes over (operations.forked)."""
+    """Accept an execution that inherits the results of another. `record` is the encoded result of `build_fork`."""
 
     id: str
     record: bytes
@@ -224,10 +226,10 @@ class Fork(Command, frozen=True, tag=36):
     tenant: str
     by: str
     reason: str
-    key: str | None = None  # idempotency key, as of a start
+    key: str | None = None  # idempotency key, as for a start
     digest: bytes = b""
     claimed_by: str = ""
-    row: NewDataKey | None = None  # of its marked values; from feature level 8 on
+    row: NewDataKey | None = None  # the key for its classified values; from feature level 8 on
 
     def apply(self, t: Transition) -> CommandResponse:
         state = t.state
@@ -280,14 +282,16 @@ class Fork(Command, frozen=True, tag=36):
 
 
 class ForkAt(Fork, frozen=True, tag=396):
-    """The same from an event (replay/forking/ makes the record), or held from its beginning. `at` None: the record is
-    that of a `Fork`."""
+    """Accept a fork from an event, or one that starts paused.
+
+    node/coordinator/replay/forks/ builds the record. If `at` is None, the record is that of a plain `Fork`.
+    """
 
     feature_level = RECORDING_LEVEL
     at: int | None = None
     is_paused: bool = False
-    kept: int = 0  # results, for the history
-    given: tuple[str, ...] = ()  # names of those that somebody has given
+    kept: int = 0  # number of inherited results, for the history
+    given: tuple[str, ...] = ()  # steps whose results a user supplied
     inherited: InheritedValues | None = None
 
     def _refusal(self, t: Transition, x: Execution, program: Program) -> CommandRefused | None:

@@ -1,4 +1,4 @@
-"""Large values beside the log."""
+"""Commands for payloads, which are large values that are stored outside the log."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.values.references import PayloadManifest, split_hashes
 
 
 class PinPayload(InternalCommand, frozen=True, tag=50):
-    """Chunks of this payload may be stored until then; see state/payloads.py."""
+    """Allow the chunks of a payload to be stored for `keep_s`. See node/coordinator/state/resources/payloads.py."""
 
     size: int
     head: int
@@ -28,7 +28,7 @@ class PinPayload(InternalCommand, frozen=True, tag=50):
 
 
 class PayloadStored(Command, frozen=True, tag=51):
-    """A majority of the voters has it on disk: commands may name it."""
+    """Record that a majority of voters has a payload on disk, so that commands may refer to it."""
 
     hash: bytes
     keep_s: float
@@ -41,7 +41,7 @@ class PayloadStored(Command, frozen=True, tag=51):
 
 
 class DropPayloads(InternalCommand, frozen=True, tag=52):
-    """Delete those of these that nothing needs any more."""
+    """Delete these payloads, unless they are still needed."""
 
     hashes: list[bytes]
 
@@ -50,4 +50,4 @@ class DropPayloads(InternalCommand, frozen=True, tag=52):
 
 
 def _retained_until(t: Transition, command: PinPayload | PayloadStored) -> float:
-    return t.now + min(max(0.0, command.keep_s), PIN_KEEP_S_MAX)  # in this order: what is no number gives 0
+    return t.now + min(max(0.0, command.keep_s), PIN_KEEP_S_MAX)  # this argument order turns NaN into 0

@@ -1,4 +1,4 @@
-"""Who has seen marked values: in the audit log, and beside each execution in the history."""
+"""Records who has read classified values, in the audit log and with each execution in the history."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from node.coordinator.state.tables import encode
 from node.values.classified_format import DataClasses, merge_classes
 
 READ_LOG_PREFIX: Final = "read/"
-"""Before the execution, or the row of a kept value: the owner of such lines."""
-_LINES_BITS: Final = 20  # of one batch
+"""The prefix of a read record's `owner`. An execution id or the key row of a stored value follows it."""
+_LINES_BITS: Final = 20  # low bits of `line`, which number the records of one batch
 
 
 class ClassifiedDataRead(Struct, frozen=True, array_like=True):
-    """Somebody has seen values of these classes. It belongs to the execution, or the kept value."""
+    """A record that someone read values of these data classes. It belongs to the execution or the stored value."""
 
     at: float
     who: str
@@ -28,7 +28,7 @@ class ClassifiedDataRead(Struct, frozen=True, array_like=True):
 
 
 class RecordRead(Command, frozen=True, tag=178):
-    """The caller is about to see these classes, by execution."""
+    """Record the data classes that the caller is about to read, by execution."""
 
     feature_level = 8
     seen: dict[str, DataClasses]

@@ -1,4 +1,4 @@
-"""What the cluster decides about regions by itself. What people ask for is in node/features/regions."""
+"""The cluster's automatic decisions about regions. User commands are in node/features/regions."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from node.coordinator.state.feature_levels import REGIONS_LEVEL
 
 
 class SetHome(InternalCommand, frozen=True, tag=460):
-    """The leader stands in this region; "": in any."""
+    """Set the region in which the leader should run. "" means any region."""
 
     feature_level = REGIONS_LEVEL
     region: str

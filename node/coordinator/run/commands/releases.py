@@ -1,4 +1,7 @@
-"""What moves a label: people, and the judge. The rows are in state/workflows.py and state/releases.py."""
+"""Commands that move workflow labels, on behalf of users or of canary analysis.
+
+The rows are defined in node/coordinator/state/resources/workflows.py and node/coordinator/state/resources/releases.py.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,10 @@ from thaiyyal.api.workflows.names import LIVE, VersionPin
 
 
 class LabelCommand(Command, frozen=True):
-    """Somebody moves a label, if it is where they saw it (`Workflow.seen_at`). The answer is the workflow."""
+    """The base of commands that move a label if it is still at `seen_at`, the version that the user saw.
+
+    The response is the workflow.
+    """
 
     feature_level = LABELS_LEVEL
     workflow: str
@@ -54,15 +60,15 @@ class LabelCommand(Command, frozen=True):
 
     @property
     def id(self) -> str:
-        """Without its tenant."""
+        """The workflow's id without its tenant."""
         return name_of(self.workflow)[1]
 
     def current_version(self, workflow: StoredWorkflow) -> int:
-        """Where the label is, for this move."""
+        """Return the label's current version, to compare with `seen_at`."""
         return workflow.displayed_version(self.label)
 
     def check(self, workflow: StoredWorkflow) -> None:
-        """Raises Refusal."""
+        """Raise `Refusal` if the move is not allowed."""
         found = self.current_version(workflow)
         if found != self.seen_at:
             places = [f"at version {each}" if each else "not set" for each in (found, self.seen_at)]
@@ -73,16 +79,16 @@ class LabelCommand(Command, frozen=True):
             raise Refusal("conflict", text)
 
     def move(self, context: ApplyContext, workflow: StoredWorkflow) -> None:
-        """After `check`."""
+        """Move the label. This is called after `check`."""
         raise NotImplementedError
 
     def check_known(self, workflow: StoredWorkflow, pin: VersionPin) -> None:
-        """Raises Refusal, with the versions and labels that there are."""
+        """Raise `Refusal`, listing the existing versions and labels, if `pin` does not exist."""
         if isinstance(why := resolve(workflow, self.id, pin, 0), str):
             raise Refusal("not_found", why)
 
     def check_label_limit(self, workflow: StoredWorkflow) -> None:
-        """Raises Refusal. There is always room for `live`."""
+        """Raise `Refusal` if the workflow would have too many labels. One is always reserved for `live`."""
         if len({*workflow.effective_labels, LIVE, self.label}) > labels_max:
             raise Refusal(
                 "conflict", f"{self.id} has no room for a label (limit: labels_max={labels_max}): delete one"
@@ -90,7 +96,7 @@ class LabelCommand(Command, frozen=True):
 
 
 class SetLabel(LabelCommand, frozen=True, tag=301):
-    """One of people's own. `version` 0: it goes."""
+    """Point a custom label to a version, or delete it if `version` is 0."""
 
     version: int
 
@@ -117,14 +123,16 @@ class SetLabel(LabelCommand, frozen=True, tag=301):
 
 
 class BeginRelease(LabelCommand, frozen=True, tag=302):
-    """A label that points nowhere yet has nothing to compare with, or to go back to: it is set, and that is all."""
+    """Start a canary release. A label that does not exist yet has no baseline or rollback target, so it is
+    just set.
+    """
 
     version: int
     terms: ReleaseTerms
     earlier: OutcomeTally
 
     def current_version(self, workflow: StoredWorkflow) -> int:
-        """Once a release with a promise has given way."""
+        """Return the version that the label will have once a running experiment has ended for this release."""
         release = workflow.release_of(self.label)
         return (
             release.old if release is not None and release.has_promise else super().current_version(workflow)
@@ -181,8 +189,12 @@ class BeginRelease(LabelCommand, frozen=True, tag=302):
 
 
 class SteerRelease(LabelCommand, frozen=True, tag=303):
-    """`hold`: its share grows no more; it still turns back. Else a held one runs again, and one that runs takes its
-    next step. `seen_move`: the newest that its sender knows, so that nobody skips a step that they have not seen."""
+    """Pause, resume or advance a canary release.
+
+    With `hold`, its share stops growing, but it can still be rolled back automatically. Otherwise a paused release
+    resumes, and a running one takes its next step. `seen_move` is the last move that the sender knows, so that nobody
+    skips a step that they have not seen.
+    """
 
     hold: bool
     seen_move: int
@@ -216,7 +228,7 @@ class SteerRelease(LabelCommand, frozen=True, tag=303):
 
 
 class RollBack(LabelCommand, frozen=True, tag=304):
-    """To where the label was before; once more leads further back."""
+    """Move a label back to its previous version. Each further rollback goes back one more version."""
 
     def check(self, workflow: StoredWorkflow) -> None:
         self.check_known(workflow, self.label)
@@ -244,7 +256,7 @@ class RollBack(LabelCommand, frozen=True, tag=304):
 
 
 class ApplyCanaryVerdict(Command, frozen=True, tag=305):
-    """The leader has found that a release is to move. It does if the counts still say so."""
+    """Apply the leader's verdict on a canary release, if the counters still lead to the same action."""
 
     feature_level = LABELS_LEVEL
     workflow: str
@@ -274,7 +286,10 @@ class ApplyCanaryVerdict(Command, frozen=True, tag=305):
 
 
 class SetSlowThreshold(InternalCommand, frozen=True, tag=306):
-    """The old version's durations give another limit. It is kept with the release: no slice knows those of others."""
+    """Update the threshold for slow executions, which comes from the old version's durations.
+
+    It is stored with the release, because a slice cannot read the durations of other slices.
+    """
 
     feature_level = LABELS_LEVEL
     workflow: str
@@ -290,7 +305,7 @@ class SetSlowThreshold(InternalCommand, frozen=True, tag=306):
 
 
 class CountSlow(InternalCommand, frozen=True, tag=307):
-    """These executions are over the limit of their release, and have not ended."""
+    """Count running executions that have exceeded their release's threshold for slow executions."""
 
     feature_level = LABELS_LEVEL
     ids: list[str]
@@ -299,13 +314,14 @@ class CountSlow(InternalCommand, frozen=True, tag=307):
         for id in self.ids:
             x = t.state.executions.get(id)
             if x is not None and x.release:
-                t.state.before_change(x)  # not `touch`: at a gate it would count as one that comes for a slot
+                # not `touch`, which would count a waiting execution as a new slot request
+                t.state.before_change(x)
                 t.request_image(x)
                 count_slow(t, x)
 
 
 class DropReleaseCounts(InternalCommand, frozen=True, tag=308):
-    """Of releases that have ended: these have the sums."""
+    """Delete the per-slice counters of ended releases, which store the totals themselves."""
 
     feature_level = LABELS_LEVEL
     keys: list[CountsKey]

@@ -1,4 +1,4 @@
-"""What tenants have: keys and secrets, API tokens, quotas; and the calls that were refused to them."""
+"""Commands for tenants' keys, secrets, API tokens and quotas, and for auditing rejected calls."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from node.language.messages import AttemptOccupancy
 
 
 class PutVaultRow(Command, frozen=True, tag=70):
-    """Keep a data key or a secret of a tenant, sealed as it is; see state/vault.py for `instead_of`."""
+    """Store a tenant's data key or secret, which is already encrypted. See `VaultTable.put` for `instead_of`."""
 
     tenant: str
     kind: RowKind
@@ -36,7 +36,7 @@ class PutVaultRow(Command, frozen=True, tag=70):
 
 
 class DeleteSecret(Command, frozen=True, tag=71):
-    """Forget a secret of a tenant."""
+    """Delete a tenant's secret."""
 
     tenant: str
     name: str
@@ -50,7 +50,7 @@ class DeleteSecret(Command, frozen=True, tag=71):
 
 
 class CreateApiToken(Command, frozen=True, tag=100):
-    """Let whoever holds its secret into the API."""
+    """Store a new API token."""
 
     token: ApiToken
 
@@ -65,7 +65,7 @@ class CreateApiToken(Command, frozen=True, tag=100):
 
 
 class RevokeApiToken(Command, frozen=True, tag=101):
-    """Nobody is let in with it any more."""
+    """Revoke an API token."""
 
     id: str
 
@@ -78,7 +78,7 @@ class RevokeApiToken(Command, frozen=True, tag=101):
 
 
 class ApiTokensUsed(InternalCommand, frozen=True, tag=102):
-    """These have let somebody in since the last command of this kind."""
+    """Record the API tokens that were used since the previous such command."""
 
     ids: list[str]
 
@@ -118,7 +118,7 @@ class StorePrincipal(InternalCommand, frozen=True, tag=490):
 
 
 class CountDroppedAttempt(InternalCommand, frozen=True, tag=379):
-    """An attempt has ended whose report is fenced, as it was terminated or skipped while it ran: its time counts."""
+    """Count the resources of an attempt whose report was fenced because it was terminated or skipped while running."""
 
     feature_level = COST_LEVEL
     tenant: str
@@ -131,7 +131,7 @@ class CountDroppedAttempt(InternalCommand, frozen=True, tag=379):
 
 
 class SetQuota(Command, frozen=True, tag=103):
-    """What a tenant may have at once."""
+    """Set a tenant's quota."""
 
     tenant: str
     quota: Quota
@@ -148,10 +148,10 @@ class SetQuota(Command, frozen=True, tag=103):
 
 
 class ReportCalls(InternalCommand, frozen=True, tag=80):
-    """Calls that a node has refused: they had no effect, and leave a record each."""
+    """Add an audit record for each call that a node rejected or handled without a command."""
 
     node: str
     calls: list[ReportedCall]
 
     def apply(self, t: Transition) -> CommandResponse:
-        return None  # its records are made with those of the other commands
+        return None  # `record_calls` creates the records

@@ -1,4 +1,7 @@
-"""Uploads whose copies a marked execution has sealed on its way. Those of its inputs come with its row."""
+"""Tracks the uploads of which a running execution has made encrypted copies.
+
+The uploads in its inputs are already listed when its key row is created.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +14,11 @@ from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.refusal import Refusal
 
 marked_uploads_max: Final = 1000
-"""Of one execution, as long as they are stored."""
+"""The maximum number of an execution's tracked uploads that are still stored."""
 
 
 class TrackClassifiedUploads(InternalCommand, frozen=True, tag=221):
-    """They are deleted with the keys of this row, unless their time is over before."""
+    """Add uploads to a key row, so that they are deleted with its keys unless they expire first."""
 
     feature_level = 8
     row: bytes

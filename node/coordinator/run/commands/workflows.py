@@ -29,15 +29,20 @@ from node.tenants import name_of
 from thaiyyal.api.workflows.names import LIVE
 
 SIGNED_BY: Final = " signed by "
-"""In the audit log, between the hash of a version and its signers."""
+"""The text between a version's hash and its signers in the audit log."""
 deleted_kept_max: Final = 100_000
-"""Deleted workflows whose numbers go on, of all tenants. Above, the tenant with the most forgets its oldest."""
-_REFUSED_STARTS_MAX: Final = 16  # by each slice
+"""The maximum number of deleted workflows whose numbering is remembered, across all tenants.
+
+Beyond it, the tenant with the most loses its oldest.
+"""
+_REFUSED_STARTS_MAX: Final = 16  # remembered per slice
 
 
 class PutDefinition(InternalCommand, frozen=True, tag=9):
-    """A canonical definition and its compiled plan (an encoded ControlPlan: replicas do not compile). A plan
-    that was stored below level 8 gets the marks of this one."""
+    """Store a canonical definition and its encoded `ControlPlan`, so that replicas need not compile it.
+
+    If the plan was already stored below feature level 8, it receives the classification of this one.
+    """
 
     plan: bytes
     payload: bytes
@@ -47,7 +52,8 @@ class PutDefinition(InternalCommand, frozen=True, tag=9):
         known = t.state.definitions.get(self.plan)
         if known is None:
             plan = decode_control(self.control)
-            if all(pin in t.state.packages for pin in plan.packages):  # else what follows is refused
+            # otherwise the commands that need it are refused
+            if all(pin in t.state.packages for pin in plan.packages):
                 t.state.definitions[self.plan] = StoredDefinition(self.payload, plan, Program(plan))
         elif (
             t.state.level >= 8
@@ -61,7 +67,7 @@ class PutDefinition(InternalCommand, frozen=True, tag=9):
 
 
 class DropDefinitions(InternalCommand, frozen=True, tag=10):
-    """Forget these unless something refers to them."""
+    """Delete these definitions, unless something refers to them."""
 
     plans: list[bytes]
 
@@ -76,7 +82,7 @@ class DropDefinitions(InternalCommand, frozen=True, tag=10):
 def stale_version_message(
     workflow_id: str, newest: int, hash: str, if_version: int | None, if_hash: str | None
 ) -> str:
-    """For whoever would save over a version that they have not seen; "" where they have, or do not say."""
+    """Return the error for saving over a version that the sender has not seen, or "" if no precondition fails."""
     if if_version not in (None, newest):
         has, expected = "", f"version {if_version}" if if_version else "no such workflow"
     elif if_hash is not None and if_hash != hash:
@@ -88,7 +94,7 @@ def stale_version_message(
 
 
 def release_running_message(workflow_id: str, release: CanaryRelease) -> str:
-    """For whoever would move a label that is on its way."""
+    """Return the error for moving a label during its canary release."""
     return (
         f"the release of {workflow_id}@{release.new} is under way ({release.share / 100:g} % of {release.label}): wait "
         "for its end, bring it there (`workflows go-on`), or roll it back"
@@ -96,20 +102,24 @@ def release_running_message(workflow_id: str, release: CanaryRelease) -> str:
 
 
 class RegistrationDetails(Struct, array_like=True, frozen=True):
-    """What a registration says from level 10 on."""
+    """The additional fields of a registration, from feature level 10 on."""
 
     meaning: bytes = b""
-    meanings: dict[bytes, bytes] = {}  # by plan: of versions that have none yet
-    hold: bool = False  # `live` stays
+    meanings: dict[bytes, bytes] = {}  # by plan, for versions that have no `meaning` yet
+    hold: bool = False  # stage the version without moving `live`
     from_file: bool = False
     mover: MoveAuthor = MoveAuthor()
 
 
 class RegisterWorkflow(Command, frozen=True, tag=11):
-    """Add a version, unless one with this content exists. `if_version` (level 6): only behind that one, 0: only as
-    the first. `if_hash` (level 6): only behind that content. `signers` (level 7): who has signed it; a version that
-    exists has them beside its own from now on. From level 10 on a version with the same meaning gets this drawing, and
-    `live` moves to it."""
+    """Add a workflow version, unless one with this content exists.
+
+    - `if_version` (feature level 6): The expected current version. 0 means that the workflow must not exist.
+    - `if_hash` (level 6): The expected hash of the current version.
+    - `signers` (level 7): The signers of the definition. They are added to those of an existing version.
+
+    From level 10 on, an equivalent existing version receives this definition, and `live` moves to it.
+    """
 
     workflow_id: str
     plan: bytes
@@ -165,7 +175,11 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
         return version
 
     def matching_version(self, workflow: StoredWorkflow | None) -> StoredVersion | None:
-        """The version that it is. Below level 10 each drawing became one: of those its very own, else the current."""
+        """Return the existing version that this definition is equivalent to, or None.
+
+        Below feature level 10, equivalent definitions became separate versions. An exact match is preferred, and then
+        the current version.
+        """
         if workflow is None:
             return None
         found = next((each for each in workflow.versions if each.plan == self.plan), None)
@@ -183,7 +197,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
         )
 
     def _updated_version(self, state: State, version: StoredVersion) -> StoredVersion:
-        """With this drawing, and these signers."""
+        """Return the version with this command's definition and signers."""
         definition = state.definitions[self.plan]
         if version.plan != self.plan:
             state.definitions[version.plan].references -= 1
@@ -201,8 +215,10 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
         return version if self.how is None else replace(version, meaning=self.how.meaning)
 
     def conflict_reason(self, workflow: StoredWorkflow | None) -> str:
-        """Why it would cut into a release, or take the place of a version that its sender has not seen; "": it would
-        not. A repetition finds its own."""
+        """Return why this would interrupt a release or replace a version that the sender has not seen, or "".
+
+        A repeated command does not conflict with its own earlier effect.
+        """
         name, details = name_of(self.workflow_id)[1], self.how or RegistrationDetails()
         if workflow is None or workflow.has_applied_call(details.mover.key):
             return ""
@@ -211,7 +227,8 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
                 f"{release_running_message(name, release)}; with --hold (`hold`) this is registered meanwhile"
             )
         seen, live = [workflow.current], workflow.effective_labels.get(LIVE)
-        if live is None or workflow.versions[-1].version not in live.before:  # it is held, or was turned back
+        # the newest is staged or was rolled back
+        if live is None or workflow.versions[-1].version not in live.before:
             seen.append(workflow.versions[-1])
         if any(each.plan == self.plan for each in (seen if details.hold else seen[:1])):
             return ""
@@ -230,7 +247,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
 
 
 class DropVersions(InternalCommand, frozen=True, tag=300):
-    """Forget these versions, unless a label has come to need them."""
+    """Delete these versions, unless a label needs them by now."""
 
     feature_level = LABELS_LEVEL
     workflow_id: str
@@ -250,7 +267,7 @@ class DropVersions(InternalCommand, frozen=True, tag=300):
 
 
 class CountRefusedStart(InternalCommand, frozen=True, tag=309):
-    """The new version of a release has refused a start that the old one would have taken."""
+    """Count a start that a release's new version rejected and that the old version would have accepted."""
 
     feature_level = LABELS_LEVEL
     workflow_id: str
@@ -268,7 +285,10 @@ class CountRefusedStart(InternalCommand, frozen=True, tag=309):
 
 
 class DeleteWorkflow(Command, frozen=True, tag=12):
-    """Remove a workflow with all its versions. Executions under way go on; from level 10 on so do its numbers."""
+    """Delete a workflow with all its versions.
+
+    Running executions continue. From feature level 10 on, its numbering continues if it is registered again.
+    """
 
     workflow_id: str
 
@@ -294,7 +314,7 @@ class DeleteWorkflow(Command, frozen=True, tag=12):
 
 
 def _forget_deleted(state: State) -> None:
-    """A tenth at once: it looks at all rows."""
+    """Drop the oldest tenth of the largest tenant's rows at once, because finding them scans the whole table."""
     rows = state.deleted_workflows
     counts = Counter(name_of(key)[0] for key in rows)
     count, tenant = max((count, tenant) for tenant, count in counts.items())

@@ -1,7 +1,8 @@
-"""Steps that are held at breakpoints, and how they go on. From feature level 17 on.
+"""Pauses steps at breakpoints, and continues them. From feature level 17 on.
 
-A runner reports that conditions hold before a step; whether one of these breakpoints has room is decided here. The task
-then runs again from its beginning, and is not held at that step or before it a second time, whatever try it is.
+A runner reports that breakpoint conditions are true before a step, and this module decides whether one of those
+breakpoints has capacity. The task later runs again from its start. No attempt is paused again at that step or an
+earlier one.
 """
 
 from __future__ import annotations
@@ -26,17 +27,17 @@ if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
 BREAKPOINT_TIMER: Final = -5
-"""Segment of the timer at which a breakpoint ends; its `id` is that of the breakpoint, "/" and the tenant."""
+"""The pseudo-segment of a breakpoint's expiry timer. The timer's `id` is the breakpoint's id, "/" and the tenant."""
 CONTINUED: Final = "step_continued"
 
 
 def timer_of(key: BreakpointKey, expires_at: float) -> TimerSet:
-    """At which a breakpoint ends."""
+    """Return the timer at which a breakpoint expires."""
     return TimerSet(TimerKey(f"{key[1]}/{key[0]}", BREAKPOINT_TIMER, (), 0), expires_at)
 
 
 def attempts_at_breakpoints(x: Execution) -> Iterator[tuple[Scope, Attempt, BreakpointStop]]:
-    """The attempts of an execution that are held."""
+    """Yield the attempts of an execution that are paused at a breakpoint."""
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
             if attempt.stop is not None and attempt.stop.by:
@@ -44,7 +45,7 @@ def attempts_at_breakpoints(x: Execution) -> Iterator[tuple[Scope, Attempt, Brea
 
 
 def pausable_steps(program: Program, attempt: Attempt) -> tuple[int, ...]:
-    """Those of its task before which it may yet be held. One whose own wait is over has begun."""
+    """Return the steps before which the attempt can still be paused. A step that resumes from a wait has started."""
     steps = program.segments[attempt.segment].steps
     first = int(attempt.resume is not None)
     if attempt.stop is not None:
@@ -57,8 +58,8 @@ def pausable_steps(program: Program, attempt: Attempt) -> tuple[int, ...]:
 def hit_breakpoint(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait
 ) -> None:
-    """Its runner has stopped before a step. The attempt is held there, or goes past it."""
-    x.times_stopped += 1  # a second report is stale, and the step is told the same try
+    """Handle a runner that stopped before a step: pause the attempt there, or let it continue past the step."""
+    x.times_stopped += 1  # fences a second report, but keeps the try number that the step sees
     fence = x.generation + x.loops_again + x.times_stopped + times_migrated(x)
     attempt.number = (fence << TRY_BITS) + try_number_of(attempt.number)
     step = program.plan.step_ids[wait.step]
@@ -70,7 +71,7 @@ def hit_breakpoint(
         park_at_breakpoint(t, x, program, scope, attempt, step, tuple(found[0]), found[1])
     elif x.paused is not None or x.is_migrating:
         t.make_ready(x, program, scope, attempt)
-    else:  # with the slot and the moment of its rate that it has
+    else:  # it keeps its concurrency slot and its rate reservation
         attempt.since = t.now
         t.enqueue_attempt(x, program, scope, attempt)
 
@@ -100,7 +101,7 @@ def park_at_breakpoint(
     by: tuple[str, ...],
     until: float,
 ) -> None:
-    """It waits before this step for as long as one of these breakpoints is there: `until`, as things are."""
+    """Pause the attempt before `step` while any of the breakpoints `by` exists. `until` is their current expiry."""
     attempt.stop = replace(attempt.stop or BreakpointStop(step), step=step, by=by)
     t.state.breakpoints.add_paused(x.tenant, by, x.id, (attempt.segment, scope.path))
     t.park(x, scope, attempt, Stage.BREAKPOINT)
@@ -113,7 +114,7 @@ def park_at_breakpoint(
 
 
 def leave_breakpoints(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
-    """A held attempt is so no longer, whatever becomes of it."""
+    """Remove a paused attempt from its breakpoints, whether it continues or ends."""
     assert attempt.stop is not None, "it is held"
     t.state.breakpoints.remove_paused(x.tenant, attempt.stop.by, x.id, (attempt.segment, scope.path))
     attempt.stop = replace(attempt.stop, by=())
@@ -131,8 +132,11 @@ def continue_from_breakpoint(
     input: bytes | None = None,
     result: bytes | None = None,
 ) -> None:
-    """The held step runs: with another `input` and under a new generation of its key, as an edited dead letter does; or
-    `result` stands for it. That these are sound was checked. `about`: for the history."""
+    """Continue a step that is paused at a breakpoint.
+
+    With `input`, the step runs with that value and a new idempotency key, like an edited dead letter. With `result`,
+    the step is skipped. The caller has validated both. `details` go into the history.
+    """
     assert attempt.stop is not None, "it is held"
     id = attempt.stop.by[0]
     t.unpark(x, scope, attempt, fired=False)
@@ -161,8 +165,10 @@ def continue_from_breakpoint(
 
 
 def end_breakpoint(t: Transition, timer: str) -> None:
-    """Its timer has rung. If its time is over, what it alone holds goes on, and at the next ring its row goes: no
-    command writes to both a tenant and its executions."""
+    """Handle a breakpoint's timer. If it has expired, continue the steps that no other breakpoint pauses.
+
+    The row is deleted when the timer fires again, because no command may write to both a tenant and its executions.
+    """
     id, _, tenant = timer.partition("/")
     rows, key = t.state.breakpoints, (tenant, id)
     row = rows.get(key)
@@ -186,7 +192,7 @@ def end_breakpoint(t: Transition, timer: str) -> None:
 def release_from_breakpoint(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, event: BreakpointEnded
 ) -> None:
-    """One of the breakpoints that hold it has ended."""
+    """Remove an ended breakpoint from a paused attempt, and continue the attempt if it was the last one."""
     assert attempt.stop is not None, "it is held"
     t.touch(x, event)
     others = tuple([id for id in attempt.stop.by if id != event.breakpoint])

@@ -1,7 +1,8 @@
-"""What was under way at the event that a fork begins from (replay/forking/ makes it). From feature level 15 on.
+"""Continues the work that was in progress at the event that a fork starts from. From feature level 15 on.
 
-The record of a fork has no attempts: its steps are opened, and take slots, rates and keys, as those of any execution.
-What they had behind them lies ready beside their scope, as `Brought` and as a `Kept` with its spawn.
+A fork's record, which node/coordinator/replay/forks/ builds, has no attempts. Its steps are opened and take slots, rate
+reservations and keys as usual. Their earlier progress is stored in their scope, as `InheritedProgress` and as
+`SavedLoopProgress` with a `spawn`.
 """
 
 from __future__ import annotations
@@ -30,11 +31,11 @@ if TYPE_CHECKING:
 
 
 def open_inherited(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """The first attempt of a segment goes on from where that of the origin stood."""
+    """Open a segment's first attempt with the progress that the origin's attempt had."""
     assert scope.brought, "it has an entry"
     segment, inherited = attempt.segment, scope.brought[attempt.segment]
     attempt.failures, attempt.items_before = inherited.failures, inherited.items_before
-    attempt.resume, attempt.edited = inherited.resume, inherited.edited  # held as before
+    attempt.resume, attempt.edited = inherited.resume, inherited.edited  # their size is already counted
     scope.brought[segment] = InheritedProgress(
         inherited.given, inherited.left_s, inherited.until, inherited.expires_s
     )
@@ -53,7 +54,9 @@ def open_inherited(t: Transition, x: Execution, program: Program, scope: Scope, 
 
 
 def remaining_wait(t: Transition, scope: Scope, attempt: Attempt, wait: Wait) -> Wait:
-    """The step has asked anew. A relative wait has the time that was left, an absolute one its moment; once."""
+    """Adjust a step's first wait in a fork: a relative wait gets the remaining time, an absolute one its
+    old deadline.
+    """
     inherited = scope.brought.get(attempt.segment) if scope.brought else None
     if scope.brought is None or inherited is None:
         return wait
@@ -68,13 +71,17 @@ def remaining_wait(t: Transition, scope: Scope, attempt: Attempt, wait: Wait) ->
 
 
 def has_saved_items(scope: Scope, attempt: Attempt) -> bool:
-    """Is this a loop that goes on with the items of the origin, and so needs no task to begin?"""
+    """Return whether this is a loop that continues with saved items, and so needs no task to start."""
     progress = scope.kept.get(attempt.segment) if scope.kept else None
     return progress is not None and progress.spawn is not None and not progress.is_fallback
 
 
 def resume_saved_loop(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """By a timer that is due at once: a loop may fail as it begins, which whoever opens segments does not expect."""
+    """Start a loop from its saved items.
+
+    This runs from an immediate timer, because a loop can fail as it starts and the code that opens segments does not
+    expect that.
+    """
     assert scope.kept, "it has rounds ahead"
     progress = scope.kept[attempt.segment]
     assert progress.spawn is not None

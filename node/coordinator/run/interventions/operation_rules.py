@@ -1,4 +1,4 @@
-"""What operators may do to one execution: which step can be skipped, and what a fork takes over."""
+"""The rules for operator actions on one execution: which steps can be skipped, and what a fork inherits."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ if TYPE_CHECKING:
     from node.coordinator.run import commands as c
 
 OPERATIONS_KEPT_MAX: Final = 16
-"""Keys of operations that an execution remembers: repetitions come within seconds."""
+"""The number of operation keys that an execution remembers. Few are needed, as repetitions arrive within seconds."""
 
 
 def is_repetition(x: Execution, key: str) -> bool:
-    """Was this operation carried out on it?"""
+    """Return whether the operation with this idempotency key was already applied to the execution."""
     return key != "" and x.operations is not None and key in x.operations
 
 
 def remember_operation(x: Execution, key: str) -> None:
-    """It is carried out now."""
+    """Remember the idempotency key of an operation that is being applied."""
     if key:
         x.operations = [*(x.operations or ()), key][-OPERATIONS_KEPT_MAX:]
 
@@ -33,17 +33,17 @@ def remember_operation(x: Execution, key: str) -> None:
 def attribution_of(
     command: c.Pause | c.Resume | c.Terminate | c.Revive | c.SkipStep | c.Fork,
 ) -> dict[str, Any]:
-    """Who wanted it, and why: for the history."""
+    """Return who requested the command and why, for the history."""
     return {"by": command.by, "claimed_by": command.claimed_by, "reason": command.reason}
 
 
 def segment_of(program: Program, step: int) -> int:
-    """The segment that a step is in."""
+    """Return the segment that contains a step."""
     return program.segment_of(step)
 
 
 def cannot_skip(x: Execution, program: Program, step: int, path: tuple[int, ...]) -> str | None:
-    """Why a step of a live execution cannot be skipped now; None if it can."""
+    """Return why a step of a live execution cannot be skipped now, or None if it can."""
     name = program.plan.step_ids[step]
     if x.ending:
         return f"execution {x.id} is ending ({x.ending})"
@@ -77,7 +77,7 @@ def cannot_skip(x: Execution, program: Program, step: int, path: tuple[int, ...]
 
 
 def cannot_supply_result(program: Program, segment: int, step: int, outputs: dict[int, bytes]) -> str | None:
-    """Why no value may stand in for the result of this step; None if one may."""
+    """Return why a supplied value cannot replace this step's result, or None if it can."""
     name, last = program.plan.step_ids[step], program.last_steps[segment]
     if step != program.segments[segment].steps[-1]:
         return f"step {name} runs in one task with {last}, which comes after it: skip {last}, or fork"
@@ -96,7 +96,7 @@ def build_fork(
     state_uses: Sequence[StateUse] = (),
     trace: str = "",
 ) -> Execution | str:
-    """What a fork takes over: results of all that is before `step`; or why it cannot be."""
+    """Return a fork that inherits all results before `step`, or the reason why that is impossible."""
     ids = program.plan.step_ids
     if step not in ids:
         return f"the workflow has no step {step!r}"
@@ -156,7 +156,7 @@ def build_fork(
 
 
 def blank_fork(origin: Execution) -> Execution:
-    """What every fork has of its origin, whatever it keeps."""
+    """Return an execution with only the fields that every fork copies from its origin."""
     return Execution(
         body=0,
         path=(),
@@ -187,7 +187,7 @@ def blank_fork(origin: Execution) -> Execution:
 def _restrict_entries(
     journal: list[JournalEntry], program: Program, inherited: set[int]
 ) -> Iterator[JournalEntry]:
-    """An entry from before a migration may be about steps of several segments: here, about those in `kept`."""
+    """Restrict entries from before a migration, which may span several segments, to the steps in `inherited`."""
     segments = {program.plan.step_ids[step]: k for k in inherited for step in program.segments[k].steps}
     for entry in journal:
         if entry.steps is None:
@@ -199,7 +199,10 @@ def _restrict_entries(
 def _needs_state(
     origin: Execution, program: Program, inherited: set[int], uses: Sequence[StateUse], has_other_inputs: bool
 ) -> bool | str:
-    """Whether a fork at level 2 takes the shared state of its origin; or why that is needed and will not do."""
+    """Return whether a fork at language version 2 inherits its origin's shared state.
+
+    If the state is needed but unusable, return the reason as a string.
+    """
     ids = program.plan.step_ids
     segments = {step: segment for segment in program.segments for step in segment.steps}
     ran = {step for step in origin.outputs if _is_settled(origin, program, segments[step].index)}
@@ -221,7 +224,7 @@ def _needs_state(
 
 
 def _skipped_segment(entry: JournalEntry, program: Program) -> int:
-    """The segment of the step that an operator skipped; -1 for other operations."""
+    """Return the segment of the step that an operator skipped, or -1 for any other operation."""
     about = operation_of(entry)
     if about["event"] != "step_skipped":
         return -1
@@ -237,7 +240,7 @@ def _is_settled(x: Execution, program: Program, segment: int) -> bool:
 
 
 def _inherited_segments(x: Execution, program: Program, segment: int) -> set[int]:
-    """Segments of the root that are settled, and follow neither this one nor one that is not settled."""
+    """Return the settled root segments that are downstream of neither `segment` nor an unsettled one."""
     again = {segment, *(s for s in _root(program) if not _is_settled(x, program, s))}
     stack = list(again)
     while stack:

@@ -1,4 +1,4 @@
-"""What operators do to a live execution, and what holds back an attempt that was not handed out."""
+"""Applies operator actions to a live execution, and parks attempts that a pause or a circuit breaker blocks."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ if TYPE_CHECKING:
 
 
 def pause(t: Transition, x: Execution, program: Program, paused: PauseInfo) -> None:
-    """From here on nothing of it is handed out."""
+    """Pause an execution, so that none of its attempts is dispatched."""
     x.paused = paused
     pause_ready_attempts(t, x, program)
 
 
 def pause_ready_attempts(t: Transition, x: Execution, program: Program) -> None:
-    """What is ready is held: at once, or when the leader says that it was not handed out (Held)."""
+    """Pause queued attempts now. Active ones follow when the leader confirms that it has not dispatched them."""
     update_stopwatch(x, t.now)
     for scope in scopes_of(x):
         for segment, attempt in scope.attempts.items():
@@ -55,7 +55,7 @@ def pause_ready_attempts(t: Transition, x: Execution, program: Program) -> None:
 def return_undispatched(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt
 ) -> None:
-    """The active attempt was not handed out."""
+    """Handle an active attempt that was not dispatched: withdraw it, pause it, or make it ready again."""
     if x.ending or t.is_doomed(x, program, scope):
         t.withdraw(x, program, scope, attempt)
     elif x.paused is None and not x.is_migrating:
@@ -72,7 +72,7 @@ def return_undispatched(
 def park_at_breaker(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, breaker: str
 ) -> None:
-    """The active attempt was not handed out: a breaker holds it. That is no failure of it."""
+    """Make an undispatched attempt wait for an open circuit breaker. This does not count as a failure."""
     is_paused = x.paused is not None or x.is_migrating
     is_open = t.read_external(LookupKind.BREAKER, _open_breaker, x, scope, attempt, breaker)
     if x.ending or is_paused or t.is_doomed(x, program, scope) or is_open is None:
@@ -104,11 +104,11 @@ def _open_breaker(
 
 
 def release_from_breaker(t: Transition, breaker: str, count: int) -> None:
-    """So many of what it holds are ready again, the oldest executions first."""
+    """Release up to `count` of the attempts that a breaker blocks, oldest executions first."""
     for _, segment, path, id in t.state.breakers.parked.get(breaker, [])[:count]:
         x = t.state.executions.get(id)
         if x is None:
-            continue  # ended by what went on before it
+            continue  # an earlier release has ended it
         program = t.state.definitions[x.plan].program
         scope = scope_at(x, program, segment, path)
         attempt = scope.attempts.get(segment) if scope is not None else None
@@ -120,14 +120,14 @@ def release_from_breaker(t: Transition, breaker: str, count: int) -> None:
 def release_blocked_attempt(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt
 ) -> None:
-    """An attempt that a breaker holds."""
+    """Make an attempt that a breaker blocks ready again."""
     t.touch(x, BreakerReleased(t.now, None, attempt.segment, scope.path))
     t.unpark(x, scope, attempt, fired=True)
     t.make_ready(x, program, scope, attempt)
 
 
 def unpause(t: Transition, x: Execution, program: Program) -> None:
-    """What was held is ready, and so are the steps that the execution was paused at."""
+    """Resume an execution, and redrive the steps whose `pause` policy paused it."""
     x.paused = None
     for letter in list(t.state.deadletters.of_execution(x.id)):
         if letter.kind == dl.PAUSE:
@@ -138,7 +138,7 @@ def unpause(t: Transition, x: Execution, program: Program) -> None:
 
 
 def resume_paused_attempts(t: Transition, x: Execution, program: Program) -> None:
-    """What was held is ready, unless something else holds it."""
+    """Make the paused attempts ready, unless something else still blocks them."""
     for scope in list(scopes_of(x)):
         for attempt in list(scope.attempts.values()):
             if attempt.stage == Stage.HELD:
@@ -149,8 +149,10 @@ def resume_paused_attempts(t: Transition, x: Execution, program: Program) -> Non
 
 
 def terminate(t: Transition, x: Execution, program: Program, error: StepError) -> None:
-    """Terminal now. Whatever runs is to be stopped, and what it reports finds nothing. The journal gets one entry,
-    however much was open."""
+    """End an execution immediately. Running attempts are cancelled, and their reports are ignored.
+
+    The journal gets one entry, however many steps were open.
+    """
     children: list[str] = []
     x.ending = "terminated"
     for scope in scopes_of(x):
@@ -194,7 +196,7 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
 def supply_result(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, value: bytes
 ) -> None:
-    """A value stands in for the outcome of an attempt that does not run; that this is sound was checked."""
+    """Complete an attempt that is not running with a supplied result. The caller has checked that this is allowed."""
     segment = attempt.segment
     child_id = attempt.name if attempt.stage == Stage.CHILD else None
     if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):

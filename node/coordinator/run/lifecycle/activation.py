@@ -1,4 +1,4 @@
-"""Executions and steps begin: accepted or brought back, opened, ready, granted."""
+"""Activates executions and steps: accepts or revives an execution, opens segments, and makes attempts ready."""
 
 from __future__ import annotations
 
@@ -63,8 +63,10 @@ def accept(
     starter: TriggerOrigin | None = None,
     is_recorded_later: bool = False,
 ) -> Execution:
-    """A new execution. It does nothing before `begin`. `keys`: of its policies, where they were computed elsewhere.
-    `is_recorded_later`: the caller begins its recording."""
+    """Create an execution, which does nothing until `begin` is called.
+
+    `keys` are its policy keys, if they are already computed. With `is_recorded_later`, the caller starts its recording.
+    """
     state = t.state
     definition.references += 1
     state.accepted += 1
@@ -81,7 +83,7 @@ def accept(
         id=id,
         number=state.accepted,
         plan=definition.plan.hash,
-        workflow_id=intern(workflow_id),  # one text for all executions
+        workflow_id=intern(workflow_id),  # one string for all executions
         workflow_version=version,
         created_at=t.now,
         context=context,
@@ -116,20 +118,20 @@ def accept(
     if context is not None:
         t.count_bytes(x, len(context))
         t.retain_payloads(x, context)
-    if starter is None:  # else its time begins when it is let in
+    if starter is None:  # otherwise the timeout starts on admission
         t.start_timeout(x)
     return x
 
 
 def start_timeout(t: Transition, x: Execution) -> None:
-    """The time that it may take is counted from this moment."""
+    """Start the execution's timeout, if it has one."""
     if x.timeout_s > 0:
         x.deadline = t.now + x.timeout_s
         t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
 
 
 def suspend_timeout(t: Transition, x: Execution) -> None:
-    """That time stands still while a step waits for a person: as a dead letter, at a breakpoint."""
+    """Suspend the execution's timeout while a step waits for a person, as a dead letter or at a breakpoint."""
     if x.deadline:
         t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
         x.deadline_left = max(x.deadline - t.now, 1e-3)
@@ -137,7 +139,7 @@ def suspend_timeout(t: Transition, x: Execution) -> None:
 
 
 def resume_timeout(t: Transition, x: Execution) -> None:
-    """Such a wait is over: the time goes on, unless there is another."""
+    """Resume the execution's timeout, unless another step still waits for a person."""
     state = t.state
     if x.deadline_left and not (
         x.ending or state.deadletters.has_any(x.id) or x.id in state.breakpoints.paused_counts
@@ -148,7 +150,7 @@ def resume_timeout(t: Transition, x: Execution) -> None:
 
 
 def make_live(t: Transition, x: Execution, definition: StoredDefinition) -> None:
-    """An execution from a record becomes live, as the newest one. It does nothing before `reopen`, or `begin`."""
+    """Make an execution from a record live, under a new number. It does nothing until `reopen` or `begin`."""
     state = t.state
     state.accepted += 1
     x.number = state.accepted
@@ -183,7 +185,7 @@ def open_roots(t: Transition, x: Execution, program: Program) -> None:
 
 
 def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, segment: int) -> None:
-    """It is reached: its first attempt."""
+    """Create the first attempt of a segment that has been reached."""
     local = program.local[segment]
     scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | PHASE_OPEN
     attempt = Attempt(segment, 1 + ((x.generation + x.loops_again + x.times_stopped) << TRY_BITS))
@@ -207,7 +209,9 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
 
 
 def make_ready(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """The attempt may be handed out. For a write this *is* the record that it may have run."""
+    """Make an attempt ready for dispatch, subject to pauses and limits. For a write, this records that it
+    may have run.
+    """
     attempt.since = t.now
     if scope.kept:
         t.restore_outcome(scope, attempt)
@@ -230,13 +234,13 @@ def _has_slot(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bo
 
 
 def make_ready_again(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """Under a new number: reports of the one before are stale."""
+    """Make an attempt ready under a new number, which fences reports from the previous one."""
     attempt.number += 1
     t.make_ready(x, program, scope, attempt)
 
 
 def enqueue_attempt(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """Nothing but workers is waited for."""
+    """Queue an attempt that has passed its limits for a worker. A write beyond the write window waits for a grant."""
     if scope.kept and has_saved_items(scope, attempt):
         attempt.due = t.now
         t.park(x, scope, attempt, Stage.TIMER)
@@ -258,7 +262,7 @@ def enqueue_attempt(t: Transition, x: Execution, program: Program, scope: Scope,
 
 
 def grant(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """A write above the window may be dispatched now."""
+    """Allow a write that was beyond the write window to be dispatched."""
     queue = program.queues[attempt.segment]
     x.parked -= 1
     decrement_count(t.state.queued, queue)

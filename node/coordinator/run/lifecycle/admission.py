@@ -1,12 +1,11 @@
-"""The gate before an execution: the `concurrency` and `rate` of its whole workflow, before its first step is reached.
+"""Admission control: the conditions that an execution must pass before its first step, in this order.
 
-It holds a slot from when it is let in until it has ended. limits.py gives these slots as it gives those of steps.
-
-What a starter has started (run/starters.py) passes another gate first: a slot of the starter's own, and then what the
-starter waits for.
-
-Between the two stand the budgets (state/budgets.py). What they hold has no slot of its workflow and no moment of its
-rate, and its time limit has not begun. Children pass: what is under way goes on to its end.
+- Trigger: An execution that a trigger started (triggers.py) needs one of the trigger's slots, and then waits for the
+  trigger's dependencies.
+- Budgets: An execution that waits for a budget has no workflow slot or rate reservation, and its timeout has not
+  started. Children skip this, so that running work can finish.
+- Workflow: The `concurrency` and `rate` limits of the whole workflow apply last. The execution holds its slot until it
+  ends. limits.py assigns these slots in the same way as those of steps.
 """
 
 from __future__ import annotations
@@ -42,11 +41,11 @@ if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
 GATE_TIMER = -2
-"""Segment of the timer that lets an execution in by its rate."""
+"""The pseudo-segment of the timer that admits a rate-limited execution."""
 LATE_TIMER = -3
-"""The same for the one that tells its starter that it is late."""
+"""The pseudo-segment of the timer that notifies a trigger that its execution is late."""
 BUDGET_RETRY_S_MAX: Final = 3600.0
-"""Who is refused is told to come back by then, also weeks before the period ends: a budget may be raised."""
+"""The longest retry delay suggested after a budget refusal. A budget may be raised long before its period ends."""
 
 
 def why_full(
@@ -59,7 +58,7 @@ def why_full(
     keys: list[str] | None,
     ancestors: tuple[Ancestor, ...] | None = None,
 ) -> str:
-    """Why an execution cannot be accepted now; "" if it can. Only a workflow that says `reject` refuses one."""
+    """Return why a concurrency limit with `on_full: reject` refuses a new execution now, or "" if it does not."""
     rule = program.workflow_concurrency
     if rule is None or rule.on_full != "reject":
         return ""
@@ -84,7 +83,7 @@ def unavailable_slots(
         if x.status:
             if can_borrow:  # a borrowed slot returns to its lender, which only the index can tell
                 t.keys_to_settle += tuple(slots.forget(x.id))
-            elif t.state.level >= 4:  # before, one that has ended had its slot until the end of the batch
+            elif t.state.level >= 4:  # below level 4, it kept its slot until the end of the batch
                 ended += slots.held_by(x, key)
         elif segment == TURN:
             if x.gate == Gate.TURN and x.starter is not None and (x.tenant, x.starter.key) == key:
@@ -104,7 +103,10 @@ def unavailable_slots(
 
 
 def refusal_by_budget(t: Transition, tenant: str, workflow_id: str, priority: int) -> CommandRefused | None:
-    """For somebody who asks for a new execution. It names no amount: who may start need not see what others spend."""
+    """Return the refusal of a new execution by a used-up budget, or None.
+
+    The message names no amount, because the caller may not be allowed to see costs.
+    """
     if not t.state.budgets:
         return None
     for key, budget in t.state.budgets.blocking(BudgetQueueKey(tenant, workflow_id, priority), t.now):
@@ -118,7 +120,7 @@ def refusal_by_budget(t: Transition, tenant: str, workflow_id: str, priority: in
 
 
 def begin(t: Transition, x: Execution, program: Program, *, passes_budgets: bool = False) -> None:
-    """An accepted execution goes on: to its first steps, or to wait before them."""
+    """Start an accepted execution's first steps, or make it wait for admission."""
     if x.unresolved == 0:
         t.finish(x, "completed")
     elif x.starter is not None:
@@ -161,7 +163,7 @@ def queue_again(t: Transition, x: Execution, program: Program) -> None:
 
 
 def _wait_for_budget(t: Transition, x: Execution) -> bool:
-    """Whether it has to wait: for a budget, or behind those that were held and are being let go."""
+    """Queue the execution if a budget blocks it or earlier executions are still queued. Return whether it waits."""
     budgets = t.state.budgets
     if not budgets and not budgets.waiting:
         return False
@@ -173,7 +175,7 @@ def _wait_for_budget(t: Transition, x: Execution) -> bool:
     x.parked += 1
     update_stopwatch(x, t.now)
     budgets.add_waiting(queue_key, x.id, x.number)
-    canary_counts.exclude_from_release(t, x)  # how long it takes says nothing of its version
+    canary_counts.exclude_from_release(t, x)  # its duration would say nothing about its version
     if x.deadline:
         t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
         x.deadline = 0.0
@@ -183,7 +185,10 @@ def _wait_for_budget(t: Transition, x: Execution) -> bool:
 
 
 def may_leave_budget(state: State, x: Execution, now: float) -> bool:
-    """Is it held, and need not be? While its workflow's rate can take no more it stays: there it would fail."""
+    """Return whether an execution that waits for a budget can be released.
+
+    It keeps waiting while its workflow's rate limiter is full, because it would fail there.
+    """
     if x.gate != Gate.BUDGET or state.budgets.blocking(budget_queue_key(x), now):
         return False
     program = state.definitions[x.plan].program
@@ -194,7 +199,7 @@ def may_leave_budget(state: State, x: Execution, now: float) -> bool:
 
 
 def leave_budget(t: Transition, x: Execution, program: Program) -> None:
-    """It goes on as if it were accepted now."""
+    """Release an execution from its wait for a budget, as if it had just been accepted."""
     leave_gate(t, x)
     t.start_timeout(x)
     if _skips_workflow_limits(t.state, x):
@@ -209,16 +214,16 @@ def _skips_workflow_limits(state: State, x: Execution) -> bool:
 
 
 def _apply_workflow_limits(t: Transition, x: Execution, program: Program) -> None:
-    """What comes before its first step by its own workflow."""
+    """Apply the workflow's concurrency and rate limits before the first step."""
     if program.workflow_concurrency is not None and workflow_slot_key(x, program) is not None:
-        x.gate = Gate.SLOT  # let in at the end of the batch, if there is room
+        x.gate = Gate.SLOT  # admitted at the end of the batch if a slot is free
         x.parked += 1
     else:
         _reserve_workflow_rate(t, x, program)
 
 
 def admit_with_slot(t: Transition, x: Execution, program: Program) -> None:
-    """It has its slot."""
+    """Move an execution that has received a slot on to the next admission check."""
     previous_gate, x.gate = x.gate, Gate.OPEN
     x.parked -= 1
     if previous_gate != Gate.TURN:
@@ -234,7 +239,7 @@ def admit_with_slot(t: Transition, x: Execution, program: Program) -> None:
 
 
 def check_dependencies(t: Transition, x: Execution, program: Program) -> None:
-    """Call when that may have changed what its starter waits for."""
+    """Continue an execution if its trigger's dependencies are met. Call this whenever they may have changed."""
     trigger = x.starter
     if trigger is None or x.gate != Gate.AFTER:
         return
@@ -269,7 +274,7 @@ def _reserve_workflow_rate(t: Transition, x: Execution, program: Program) -> Non
 
 
 def admit_after_rate(t: Transition, x: Execution, program: Program) -> None:
-    """Its moment has come."""
+    """Start a rate-limited execution if its reserved time has come."""
     if x.gate == Gate.RATE and x.gate_due <= t.now:
         x.gate = Gate.OPEN
         x.gate_due = 0.0
@@ -278,7 +283,7 @@ def admit_after_rate(t: Transition, x: Execution, program: Program) -> None:
 
 
 def leave_gate(t: Transition, x: Execution) -> None:
-    """It waits there no more: as when it ends before it was let in."""
+    """Stop an execution's wait for admission, for example because it ends early."""
     if x.gate == Gate.OPEN:
         return
     if x.gate == Gate.BUDGET:

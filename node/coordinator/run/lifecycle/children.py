@@ -1,4 +1,4 @@
-"""Executions that a step starts, and waits for."""
+"""Child executions, which a `sub_workflow` step starts and waits for."""
 
 from __future__ import annotations
 
@@ -159,7 +159,7 @@ def _accept_child(
             **({CLASSIFICATION_NEEDED: classification_json} if is_classified else {}),
             KEYS_NEEDED: list(expressions + drawn_by),
         }
-        return codec.encode(needed)  # its runner can read the inputs, and asks again
+        return codec.encode(needed)  # the runner, which can read the inputs, repeats the request
     row = wait.key if is_classified else None
     if row is not None and (problem := why_child_key_invalid(state, x, row)):
         return "result_invalid", problem, False
@@ -227,7 +227,7 @@ def continue_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) 
 
 
 def attach(t: Transition, child: Execution, x: Execution, attempt: Attempt) -> None:
-    """Make an existing child report to this attempt. Whoever retried the parent becomes a starter of the child."""
+    """Make an existing child report to this attempt. The parent's initiators become initiators of the child."""
     assert child.parent is not None, "a step has started it"
     offset_us = _active_offset_us(t, x, active_us(t.state, child, t.now))
     child.parent = replace(
@@ -259,7 +259,7 @@ def _with_child_us(t: Transition, x: Execution, scope: Scope, attempt: Attempt) 
 
 
 def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given: dict[str, str]) -> int:
-    """That of the parent, unless the child's own release draws by a key that its inputs have."""
+    """Return the child's canary draw: the parent's, unless the child's release selects by a key in its inputs."""
     for text in drawn_by:
         key = (
             given.get(text, "")
@@ -274,7 +274,7 @@ def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given:
 def notify_parent(
     t: Transition, child: Execution, parent: ParentAttempt, definition: StoredDefinition
 ) -> None:
-    """A child has ended: the step that started it goes on with its outcome, if it still waits."""
+    """Resume the parent's step with the outcome of an ended child, if the step still waits for it."""
     x = t.state.executions.get(parent.id)
     if x is None or t.beginning is child:
         return
@@ -378,7 +378,7 @@ def _child_is_writing(t: Transition, x: Execution, scope: Scope, attempt: Attemp
 
 
 def abandon_or_cancel_child(t: Transition, child_id: str) -> None:
-    """Nobody waits for this execution any more: it ends too, unless it was started to go on alone."""
+    """Cancel a child that its parent no longer waits for, unless it was started with `on_cancel: abandon`."""
     child = t.state.executions.get(child_id)
     if child is None or child.ending or child.parent is None or child.parent.on_cancel != "cancel":
         return
@@ -398,10 +398,10 @@ def requested_workflow(wait: Wait, level: int) -> str:
 def _child_request(
     wait: Wait, level: int
 ) -> tuple[str, VersionPin, bytes | None, str, dict[str, str], object]:
-    """(workflow id, version, encoded inputs, on_cancel, keys of its policies by expression, the marks that the inputs
-    are sealed by) of a child wait.
+    """Parse a child wait. Raises `ValueError` or `CodecError`.
 
-    Raises ValueError, CodecError.
+    Return (workflow id, version, encoded inputs, on_cancel, policy keys by expression, the classification that the
+    inputs were encrypted with).
     """
     data = wait.data or NIL
     request: Any = codec.decode(blank_opaque_values(data))
@@ -431,7 +431,7 @@ def _child_request(
 
 
 def _child_id(parent: str, segment: int, path: tuple[int, ...], attempt: int, now: float) -> str:
-    """An execution id like any other (group, milliseconds, and 48 bits that nobody else gets)."""
+    """Return a deterministic execution id in the usual format: group, milliseconds, and 48 hashed bits."""
     name = f"{parent}:{segment}:{'.'.join(map(str, path))}:{attempt}"
     return (
         f"{parent[:2]}{int(now * 1000) & 0xFFFFFFFFFFFF:012x}{hashlib.sha256(name.encode()).hexdigest()[:12]}"
@@ -439,7 +439,7 @@ def _child_id(parent: str, segment: int, path: tuple[int, ...], attempt: int, no
 
 
 def outcome_of(child: Execution, definition: StoredDefinition) -> bytes:
-    """How a child ended, as the step that started it gets it; encoded, its final output untouched."""
+    """Encode a child's outcome for the parent's step. The final output is copied without decoding."""
     final = definition.program.final_output(child.outputs) if child.status == "completed" else None
     error: dict[str, Any] | None = None
     if child.error is not None:

@@ -1,7 +1,7 @@
-"""Executions with marked values: their rows of keys come, are used, and learn what tasks have done.
+"""Maintains the key rows of executions with classified values: creation, use counts, and updates from tasks.
 
-Nothing here is called for one whose `key_rows` is None, unless it starts a marked one or meets a marked value in the
-cache. Runners run foreign code: what they say of rows is checked.
+An execution whose `key_rows` is None is unaffected, unless it starts a classified child or finds a classified value in
+the cache. Runners execute untrusted code, so their reports about rows are validated.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
 sent_hosts_max: Final = 64
-"""Hosts that the row of one execution names; OTHER_HOSTS stands for more."""
+"""The maximum number of hosts in an execution's key row. `OTHER_HOSTS` stands for any further ones."""
 OTHER_HOSTS: Final = "(others)"
 _CLASSES_MAX: Final = 64  # a tenant has fewer
 _CLASS: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}")
@@ -43,7 +43,7 @@ _HOST_CHARS_MAX: Final = 253
 def classification_of(
     state: State, tenant: str, workflow_id: str, plan: ControlPlan
 ) -> WorkflowClassification | None:
-    """Those of the workflow itself, together with those that are kept beside it."""
+    """Return a workflow's classification: the one in its definition, merged with the one stored separately."""
     return merge_classifications(
         declared_classification(state, tenant, workflow_id, plan.hash, plan.marks),
         _stored_classification(state, tenant, workflow_id),
@@ -53,8 +53,11 @@ def classification_of(
 def classification_for_start(
     state: State, tenant: str, workflow_id: str, pin: VersionPin, plan: ControlPlan
 ) -> WorkflowClassification | None:
-    """For a start by this name, which gets this plan. Its inputs are sealed before its side in a release is drawn: by
-    the marks of both."""
+    """Return the classification for a start with this pin and plan.
+
+    During a canary release, both versions' classifications apply, because inputs are encrypted before the version is
+    chosen.
+    """
     workflow = state.workflows.get(key_of(tenant, workflow_id)) if state.workflows.releasing else None
     versions = workflow.versions_for(pin) if workflow is not None else []
     if len(versions) < 2:
@@ -70,7 +73,9 @@ def classification_for_start(
 def declared_classification(
     state: State, tenant: str, workflow_id: str, plan: bytes, written: WorkflowClassification | None
 ) -> WorkflowClassification | None:
-    """What counts of those that are written in the plan with this hash; the rest is an editor's keys."""
+    """Return the effective part of the classification in the plan with this hash. The rest are treated as
+    editor keys.
+    """
     if written is None or state.level < 8 or predates_classification(state, tenant, workflow_id, plan):
         return None
     if written.is_sure:
@@ -84,7 +89,7 @@ def declared_classification(
 
 
 def predates_classification(state: State, tenant: str, workflow_id: str, plan: bytes) -> bool:
-    """Is a plan with `class` or `subject` a version that was last registered below feature level 8?"""
+    """Return whether a plan with `class` or `subject` keys was last registered below feature level 8."""
     workflow = state.workflows.get(key_of(tenant, workflow_id))
     for version in reversed(workflow.versions) if workflow is not None else ():
         if version.plan == plan:
@@ -93,7 +98,7 @@ def predates_classification(state: State, tenant: str, workflow_id: str, plan: b
 
 
 def _stored_classification(state: State, tenant: str, workflow_id: str) -> WorkflowClassification | None:
-    """They count for what is sent along under the id, too (`engine.INLINE`, `engine.DRAFT`)."""
+    """Return the classification stored for a workflow id. It also applies to inline and draft runs with that id."""
     if not state.marks:
         return None
     return state.marks.get((tenant, workflow_id.removesuffix(" (inline)").removesuffix(" (draft)")))
@@ -102,8 +107,10 @@ def _stored_classification(state: State, tenant: str, workflow_id: str) -> Workf
 def create_key_row(
     t: Transition, x: Execution, key: NewDataKey, *, enclosing_row: bytes = b"", feeds: bool = False
 ) -> None:
-    """An execution that begins gets its row. It has the subjects of the row `around` it, too, which it `feeds` if that
-    is its parent's."""
+    """Create the key row of a new execution.
+
+    The row inherits the subjects of `enclosing_row`. Set `feeds` if that row belongs to the parent.
+    """
     rows = t.state.key_rows
     own = declared_classification(
         t.state, x.tenant, x.workflow_id, x.plan, t.state.definitions[x.plan].plan.marks
@@ -130,7 +137,7 @@ def create_key_row(
 
 
 def adjust_key_row_users(t: Transition, x: Execution, change: int) -> None:
-    """It is live again (1), or has ended (-1)."""
+    """Update the use counts of an execution's key rows when it becomes live again (1) or ends (-1)."""
     rows = t.state.key_rows
     for id in x.key_rows or ():
         if (row := rows.get(id)) is not None:
@@ -138,7 +145,7 @@ def adjust_key_row_users(t: Transition, x: Execution, change: int) -> None:
 
 
 def why_keys_unusable(state: State, ids: Iterable[bytes]) -> str:
-    """Why nothing may run on values under these rows any more; "" if it may."""
+    """Return why values encrypted with these rows may no longer be processed, or "" if they may."""
     for id in ids:
         row = state.key_rows.get(id)
         if row is None or not row.seed:
@@ -149,17 +156,17 @@ def why_keys_unusable(state: State, ids: Iterable[bytes]) -> str:
 
 
 def key_row_of(x: Execution, scope: Scope) -> bytes:
-    """That of the innermost item around a step which has one, else the execution's."""
+    """Return the key row of the innermost enclosing loop item that has one, or else the execution's."""
     assert x.key_rows, "it has one"
     own = x.key_rows[0]
     return [own, *[row for row in enclosing_item_rows(scope.item) if row.startswith(own)]][-1]
 
 
-# ---- what tasks report -----------------------------------------------------------------------------------------
+# ---- task reports ------------------------------------------------------------------------------------------
 
 
 def apply_classification_report(t: Transition, x: Execution, scope: Scope, report: ClassifiedDataUse) -> str:
-    """Before anything else of a result counts. Why it cannot; "" if it does."""
+    """Update key rows from a task's report, before the rest of its result. Return why it is invalid, or ""."""
     if x.key_rows == [] and len(report.seed) == SEED_BYTES:
         t.request_image(x, is_within_event=True)
         _create_rows_with_ancestors(t, x, report.seed)
@@ -186,7 +193,7 @@ def apply_classification_report(t: Transition, x: Execution, scope: Scope, repor
 
 
 def record_host_of_lost_attempt(t: Transition, x: Execution, program: Program, segment: int) -> None:
-    """Nobody will tell where this attempt has sent its values: where its step says, then."""
+    """Record the host in the step's definition as a recipient, because a lost attempt cannot report its hosts."""
     classification = classification_of(t.state, x.tenant, x.workflow_id, program.plan) if x.key_rows else None
     host = classification.hosts.get(program.last_steps[segment]) if classification is not None else None
     if host and x.key_rows and (row := t.state.key_rows.get(x.key_rows[0])) is not None:
@@ -194,7 +201,7 @@ def record_host_of_lost_attempt(t: Transition, x: Execution, program: Program, s
 
 
 def why_child_key_invalid(state: State, x: Execution, key: NewDataKey) -> str:
-    """Why a step cannot start an execution under this row; "" if it can."""
+    """Return why a step cannot start a child with this key, or "" if it can."""
     is_whole = len(key.id) == ROW_BYTES and len(key.seed) == SEED_BYTES and not key.uploads
     is_own = bool(x.key_rows) and key.follows[:ROW_BYTES] in (b"", *(x.key_rows or ()))
     is_plain = _are_subjects(key.subjects) and _are_classes(key.classes)
@@ -204,7 +211,7 @@ def why_child_key_invalid(state: State, x: Execution, key: NewDataKey) -> str:
 
 
 def _create_rows_with_ancestors(t: Transition, x: Execution, seed: bytes) -> None:
-    """What it starts gives marked values to it, and so to all that wait for it."""
+    """Create key rows for an execution and its ancestors, because a child's classified values reach all of them."""
     link, enclosing_row = x.parent, b""
     parent = t.state.executions.get(link.id) if link is not None else None
     if link is not None and parent is not None:
@@ -240,8 +247,10 @@ def _are_classes(names: tuple[str, ...]) -> bool:
 
 
 def may_use_cached(state: State, x: Execution, scope: Scope, id: bytes) -> bool:
-    """May a step get a cached value that is sealed under this row? Only where it is about the same people: what it
-    makes of the value is then erased with them."""
+    """Return whether a step may read a cached value that is encrypted with this row.
+
+    The step's own row must cover the same data subjects, so that anything derived from the value is erased with them.
+    """
     if not x.key_rows or why_keys_unusable(state, [id[:ROW_BYTES]]):
         return False
     if id in (x.key_rows[0], *enclosing_item_rows(scope.item)):

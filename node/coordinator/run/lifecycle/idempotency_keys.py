@@ -1,8 +1,8 @@
-"""Idempotency keys of starts and forks: what a repeated request is answered with.
+"""The idempotency keys of starts and forks, and the responses to repeated requests.
 
-A client's key is known for a day, and refused where there is no room for it. What others send to start something,
-events and deliveries to web hooks, has room of its own, where the oldest is forgotten: many senders do not send again
-what was refused, and they must not use up the keys of the tenant's own programs.
+A client's key is remembered for a day by default, and the request is rejected if the tenant has too many keys. The keys
+of events and webhook deliveries have a separate limit, at which the oldest is evicted. Many senders do not retry a
+rejection, and they must not use up the keys of the tenant's own clients.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def dedupe_key_of(tenant: str, key: str, starter: TriggerOrigin | None) -> tuple[str, str]:
-    """Under which it is remembered."""
+    """Return the key in `State.dedupe` for an idempotency key."""
     return (tenant + SENDER_KEY_SUFFIX if starter is not None else tenant), key
 
 
@@ -29,7 +29,7 @@ def _dedupe_key(command: Start | Fork) -> tuple[str, str]:
 
 
 def response_if_repeated(state: State, command: Start | Fork) -> CommandResponse:
-    """The answer for the start that has this key already. None: nobody has it."""
+    """Return the response for a request whose idempotency key was already used, or None if the key is new."""
     earlier = state.dedupe.get(_dedupe_key(command))
     if earlier is None:
         return None
@@ -42,7 +42,7 @@ def response_if_repeated(state: State, command: Start | Fork) -> CommandResponse
 
 
 def key_limit_refusal(state: State, command: Start | Fork) -> CommandRefused | None:
-    """Why its key cannot be remembered. None: it can, or it has none."""
+    """Return a refusal if the command has a client key and the tenant is at its key limit, and otherwise None."""
     tenant = command.tenant
     count = state.dedupe_counts.get(tenant, 0)
     is_clients = command.key is not None and _dedupe_key(command)[0] == tenant
@@ -56,7 +56,7 @@ def key_limit_refusal(state: State, command: Start | Fork) -> CommandRefused | N
 
 
 def remember_key(state: State, command: Start | Fork) -> None:
-    """A key that nobody has, if there is one."""
+    """Store the command's new idempotency key, if it has one."""
     if command.key is None:
         return
     key = _dedupe_key(command)

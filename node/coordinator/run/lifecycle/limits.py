@@ -30,16 +30,16 @@ if TYPE_CHECKING:
 
 
 def watch_slots(t: Transition, x: Execution) -> None:
-    """At the end of the batch; whoever calls `touch` may open, end or hold up a step that needs a slot."""
+    """Have the execution's slots checked at the end of the batch, because a caller of `touch` may change them."""
     program = t.state.definitions[x.plan].program
     if program.has_slots or x.starter is not None or (x.ancestors and t.state.slots.waited_for(x.id)):
         found = t.slots_of.get(x.id)
-        if found is None or found[0] is not x:  # another one had its id: it has ended, and was revived
+        if found is None or found[0] is not x:  # the execution has ended and was revived under the same id
             t.slots_of[x.id] = (x, program, found[2] if found is not None else [])
 
 
 def mark_slot_changed(t: Transition, x: Execution, scope: Scope, segment: int) -> None:
-    """Call where a step begins or ceases to hold a slot, or to wait for one."""
+    """Record that a step starts or stops holding, or waiting for, a slot."""
     if x.id in t.slots_of:
         t.slots_of[x.id][2].append((segment, scope.path))
 
@@ -57,13 +57,14 @@ def slots_in_use(state: State, key: SlotKey) -> int:
 
 
 def reserve_rate(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> bool:
-    """Reserve the next moment of the step's rate. False: it is parked until then, or fails at the end of the batch.
+    """Reserve the next start time under the step's rate limit, and return whether the step may run now.
 
-    Not at once: whoever opens steps would go on with an execution, or a loop, that has ended under its hands.
+    If not, it waits until that time, or fails at the end of the batch because the limiter is full. Failing immediately
+    could end the execution or loop while the caller is still opening its steps.
     """
     rule = program.rates[attempt.segment]
     if rule is None or attempt.resume is not None:
-        return True  # a wait that is over goes on with what it had begun
+        return True  # resuming after a wait is not a new start
     reserved_at = t.read_external(LookupKind.RATE, _reserve, x, scope, attempt, rule)
     if reserved_at is None:
         return True
@@ -87,7 +88,7 @@ def _reserve(
 
 
 def cancel_rate_reservation(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
-    """Its step has not begun after all. For an `ask` of `outside`."""
+    """Cancel the rate reservation of a step that did not start. Call this only within a lookup of `read_external`."""
     rule = t.state.definitions[x.plan].program.rates[attempt.segment]
     if rule is not None and attempt.resume is None:
         t.state.keyed.cancel_reservation(_rate_key(x, scope, rule), attempt.since, rule.window_s, t.now)
@@ -116,17 +117,17 @@ def settle_slots(t: Transition) -> None:
 def _fail_without_rate(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, why: str
 ) -> None:
-    """Its rate has too many who wait already."""
+    """Fail a step whose rate limiter is full."""
     waits = scope.attempts.get(attempt.segment) is attempt and attempt.stage == Stage.RATE and not attempt.due
     if x.status or not waits:
-        return  # ended by what has failed before it
+        return  # an earlier failure has ended it
     reject_at_limit(t, x, program, scope, attempt, why)
 
 
 def reject_at_limit(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, why: str
 ) -> None:
-    """The attempt waits for a slot, or for its rate, and fails instead."""
+    """Fail an attempt that waits for a slot or a rate limit with `limit_exceeded`."""
     t.touch(x, LimitRejected(t.now, None, attempt.segment, scope.path, why))
     t.unpark(x, scope, attempt, fired=True)
     error = StepError("limit_exceeded", why, program.last_steps[attempt.segment])

@@ -1,8 +1,8 @@
-"""Loops whose rounds do not fit into the history of their execution: they are summed up there.
+"""Summarizes loops whose iterations do not fit in the execution's journal.
 
-Steps of such a loop leave no entries when all goes well, and what they used is counted to the loop's own step. How far
-the loop is stands there a hundred times at the most, and what failed, while half of the history is free. It is decided
-when a loop begins, and again for each of its bodies: retries, and loops inside, may take more than was to be expected.
+Successful steps of such a loop leave no entries, and their usage is added to the loop step. The journal gets at most
+about 100 progress entries, and failures as long as it is less than half full. Whether to summarize is decided when a
+loop starts and again for each body, because retries and nested loops may use more entries than expected.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _OMITTED_KINDS: Final = frozenset(
     }
 )
 _ENDS: Final = frozenset({EntryKind.DONE, EntryKind.STOPPED})
-"""What became of steps whose first attempt has failed is told, as that was."""
+"""The kinds that are still recorded for a step whose first attempt failed, because that failure was recorded too."""
 _PROGRESS_ENTRIES_MAX: Final = 100
 _PROGRESS_EVERY_MIN: Final = 1000
 
@@ -39,7 +39,7 @@ _PROGRESS_EVERY_MIN: Final = 1000
 def add_journal_entry(
     t: Transition, x: Execution, program: Program, scope: Scope, entry: JournalEntry
 ) -> None:
-    """Into the history, unless the loop around is summed up."""
+    """Append an entry to the journal, unless the enclosing loop is summarized and omits it."""
     if not is_summarized(scope) or (
         (entry.kind not in _OMITTED_KINDS or (entry.kind in _ENDS and entry.attempt > 1))
         and len(x.journal) < t.state.limits.journal_max // 2
@@ -50,7 +50,7 @@ def add_journal_entry(
         loop = parent.attempts.get(program.loop_of[scope.body]) if parent is not None else None
         if loop is not None:
             used = decode_usage(entry.usage)
-            if used.meters and loop.loop is not None:  # rounds that run side by side wait side by side
+            if used.meters and loop.loop is not None:  # parallel iterations wait in parallel
                 parallel = min(loop.loop.max_concurrency or len(loop.loop.items), len(loop.loop.items))
                 used = with_region_wait(used, region_wait_in(used) // max(parallel, 1))
             loop.used = encode_usage(
@@ -59,17 +59,17 @@ def add_journal_entry(
 
 
 def is_summarized(scope: Scope) -> bool:
-    """Do the steps of this scope leave no entries when all goes well?"""
+    """Return whether this scope's successful steps leave no journal entries."""
     return isinstance(scope, LoopBody) and scope.is_summed
 
 
 def summary_threshold(t: Transition) -> int:
-    """Entries of a history above which loops are summed up: the rest is for what runs by then, and what follows."""
+    """Return the journal length above which loops are summarized. The rest is for running and later steps."""
     return t.state.limits.journal_max * 3 // 4
 
 
 def is_progress_entry(entry: JournalEntry) -> bool:
-    """Is this what `tell_progress` writes?"""
+    """Return whether `record_loop_progress` wrote this entry."""
     return entry.kind == EntryKind.OPERATION and operation_of(entry)["event"] == PROGRESS
 
 
@@ -83,7 +83,7 @@ def record_loop_progress(
     *,
     is_due: bool = False,
 ) -> None:
-    """One more item of a loop that is summed up has ended; `is_due`: it is to be told how far the loop is."""
+    """Record the progress of a summarized loop at intervals as its items end, or immediately if `is_due`."""
     items, every = len(loop.items), max(_PROGRESS_EVERY_MIN, -(-len(loop.items) // _PROGRESS_ENTRIES_MAX))
     body = program.segments[attempt.segment].body
     if body is None or is_summarized(scope) or not (is_due or loop.done % every == 0 or loop.done == items):
@@ -95,7 +95,7 @@ def record_loop_progress(
         step=program.last_steps[attempt.segment],
         steps=program.steps_in(body),
         items=items,
-        done=items - loop.results.count(b""),  # with those that were done before it failed
+        done=items - loop.results.count(b""),  # includes items finished before a retry
         failed=loop.failed,
     )
     x.journal.append(entry)

@@ -1,4 +1,4 @@
-"""Loops: a body is a scope under a loop path, one for each item, so many at once."""
+"""Runs loops. Each item gets a body scope under its own loop path, with a limit on how many run at once."""
 
 from __future__ import annotations
 
@@ -48,17 +48,17 @@ if TYPE_CHECKING:
 
 _OUTER: Final = codec.encode("outer")
 _WITH_OUTER: Final = b"\x83"
-"""An object of three fields begins so: what came without `outer` is one of two."""
+"""The msgpack header of a map with three fields. An item without `outer` has two."""
 STORED_ITEMS_BYTES_MAX: Final = 8 * 1024 * 1024
 """The largest list of items that a failed loop stores. With a larger one, a retry must compute the same items."""
 _FAILED_ENTRIES: Final = 2
-"""Of an item whose first step fails: that it was scheduled, and that it has failed."""
+"""The journal entries of an item whose first step fails: scheduled, and failed."""
 
 
 def spawn(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn
 ) -> None:
-    """The step wants its loop's items to run; it goes on when all of them have ended."""
+    """Start running a loop's items. The loop step resumes when all of them have ended."""
     spawn = items_to_run(scope, attempt, spawn)
     count = len(spawn.items)
     if count > t.state.limits.loop_items_max:
@@ -90,11 +90,11 @@ def spawn(
         t.fail_permanently(x, program, scope, attempt, too_long, None)
         return
     if attempt.resume is None:
-        attempt.items_before = 0  # it begins, or begins again: then under the same paths and keys
+        attempt.items_before = 0  # a restart reuses the same paths and keys
         if attempt.failures or attempt.generation or (attempt.is_unsure and t.state.level >= 10):
-            x.loops_again += 1  # what still comes of its earlier rounds finds other attempts
+            x.loops_again += 1  # fences late reports from the earlier iterations
     if resumes and scope.kept is not None:
-        del scope.kept[attempt.segment]  # it is held as the loop's from here on
+        del scope.kept[attempt.segment]  # its bytes now count as the loop's
         t.count_bytes(x, -sum(map(len, spawn_values(progress))))
     else:
         t.discard_loop_progress(x, scope, attempt.segment)
@@ -155,13 +155,15 @@ def items_to_run(scope: Scope, attempt: Attempt, computed: Spawn) -> Spawn:
 def _too_long(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn, count: int
 ) -> StepError | None:
-    """Why the history has no room for all items, even if nothing else comes to it. Such a loop is summed up there;
-    before feature level 3 it fails with this, before its effects."""
+    """Return an error if the journal cannot hold all items, even if nothing else is added to it.
+
+    Such a loop is summarized in the journal. Below feature level 3, it fails with this error before it has any effects.
+    """
     body, most = program.segments[attempt.segment].body, t.state.limits.journal_max
     if body is None or count < 2 or t.state.level < 2:  # the rounds of a `while_loop` come one by one
         return None
     if t.state.level >= 3:
-        most = most // 2 if scope.body else summary_threshold(t)  # the other half is for the loops around
+        most = most // 2 if scope.body else summary_threshold(t)  # the other half is for enclosing loops
     each = max(program.min_journal_entries(body), _FAILED_ENTRIES)
     left = most - len(x.journal) - 1
     may_fail = min(count, spawn.tolerated_failures, max(left, 0) // _FAILED_ENTRIES)
@@ -178,9 +180,9 @@ def _too_long(
 def _advance_loop(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, loop: LoopState
 ) -> None:
-    """Open as many bodies as may run; the step goes on after the last one, or fails when the results are too much."""
+    """Open as many bodies as may run. Resume the step after the last one, or fail it if the results are too large."""
     if t.advancing is loop:
-        return  # a body had nothing left to do when it was opened again: the call that did so goes on
+        return  # a reopened body ended immediately; the outer call continues
     body = program.segments[attempt.segment].body
     assert body is not None, "checked with the result"
     outer_loop, t.advancing = t.advancing, loop
@@ -207,7 +209,7 @@ def _advance_loop(
             and t.state.level >= 3
             and len(loop.items) > 1
         ):
-            loop.is_summed = True  # more has come to the history than was to be expected
+            loop.is_summed = True  # the journal has grown more than expected
             record_loop_progress(t, x, program, scope, attempt, loop, is_due=True)
         begun = loop.begun.pop(index, None) if loop.begun else None
         path = (*scope.path, attempt.items_before + index)
@@ -251,7 +253,7 @@ def _give_outcome(
     digest: bytes,
     count: int,
 ) -> None:
-    """All items have ended: the step goes on."""
+    """Resume the loop step with its outcome after all items have ended."""
     attempt.items_before += count
     if t.state.level >= 3:
         attempt.digest = digest
@@ -259,7 +261,7 @@ def _give_outcome(
 
 
 def item_of(loop: LoopState, index: int, scope: Scope) -> bytes:
-    """What a body knows of its round, and of those around."""
+    """Return the encoded item for a body, including the items of enclosing loops as `outer`."""
     item = loop.items[index]
     if not loop.is_bare:
         return item
@@ -267,15 +269,15 @@ def item_of(loop: LoopState, index: int, scope: Scope) -> bytes:
 
 
 def drop_loop(t: Transition, x: Execution, attempt: Attempt, loop: LoopState) -> None:
-    """Nothing of the loop runs any more: let go of what it holds."""
+    """Release the values of a loop that no longer runs."""
     t.count_bytes(x, -sum(map(len, loop.items)) - sum(map(len, loop.results)) - len(loop.carry or b""))
     t.count_bytes(x, -loop.begun_bytes)
     attempt.loop = None
-    attempt.due = 0.0  # a timer that is still set for it finds another number, or no due time
+    attempt.due = 0.0  # a pending timer then finds another attempt number, or no deadline
 
 
 def save_loop_progress(t: Transition, x: Execution, scope: Scope, attempt: Attempt, loop: LoopState) -> None:
-    """As drop_loop, for a loop that fails: what it has done counts when it is tried again."""
+    """Drop a failed loop as `drop_loop` does, but save its progress for a retry."""
     t.drop_loop(x, attempt, loop)
     if not _may_continue(t, loop) or (t.state.level < 3 and (scope.body or not any(loop.results))):
         return
@@ -288,7 +290,7 @@ def save_loop_progress(t: Transition, x: Execution, scope: Scope, attempt: Attem
     scope.kept[attempt.segment] = progress
     program = t.state.definitions[x.plan].program
     if loop.digest and t.state.level >= LEVEL_0_23 and program.has_effects[attempt.segment]:
-        # The progress of running iterations is added later, by `put_by`.
+        # The progress of running iterations is added later, by `save_stopped_iteration`.
         may_have_written = loop.running > 0 or would_repeat(x, program, scope, attempt.segment)
         if may_have_written and sum(map(len, loop.items)) <= STORED_ITEMS_BYTES_MAX:
             progress.spawn, progress.is_fallback = spawn_of(loop), True
@@ -341,7 +343,7 @@ def _is_irreplaceable(t: Transition, x: Execution, attempt: Attempt, outcome: by
 
 
 def restore_outcome(t: Transition, scope: Scope, attempt: Attempt) -> None:
-    """Give a step that is ready again the outcome that `keep_outcome` stored for it without a digest."""
+    """Give a step that is ready again the outcome that `save_outcome` stored for it without a digest."""
     progress = scope.kept.get(attempt.segment) if scope.kept else None
     if scope.kept and progress is not None and progress.outcome is not None and not progress.digest:
         attempt.resume, attempt.items_before = progress.outcome, progress.items_before
@@ -349,7 +351,7 @@ def restore_outcome(t: Transition, scope: Scope, attempt: Attempt) -> None:
 
 
 def discard_loop_progress(t: Transition, x: Execution, scope: Scope, segment: int) -> None:
-    """Nobody tries it again."""
+    """Discard the saved progress of a loop that will not resume."""
     progress = scope.kept.pop(segment, None) if scope.kept else None
     if progress is not None:
         t.count_bytes(x, -_saved_bytes(progress))
@@ -371,8 +373,7 @@ def _saved_bytes(progress: SavedLoopProgress) -> int:
 
 
 def save_stopped_iteration(t: Transition, x: Execution, program: Program, scope: LoopBody) -> None:
-    """A body of which nothing is open any more ends with the loop that it is of. If that is kept for another try, so is
-    what the body has done."""
+    """Add the result or progress of a body without open attempts to its ended loop, if that is saved for a retry."""
     parent = parent_scope(x, program, scope)
     progress = parent.kept.get(program.loop_of[scope.body]) if parent is not None and parent.kept else None
     if progress is None or scope.body in program.reminders:
@@ -387,7 +388,7 @@ def save_stopped_iteration(t: Transition, x: Execution, program: Program, scope:
 
 
 def has_progress(scope: LoopBody) -> bool:
-    """Has it done anything that another try need not, or must not, do anew?"""
+    """Return whether the body has done anything that a retry need not, or must not, repeat."""
     return bool(scope.doubts or scope.kept or scope.brought) or any(
         p & PHASE_MASK == SegmentPhase.DONE for p in scope.phases
     )
@@ -421,16 +422,17 @@ def save_partial_iteration(
 
 
 def strip_for_retry(program: Program, scope: LoopBody) -> LoopBody:
-    """What is kept of a body for another try."""
+    """Reduce a body in place to the fields that a retry needs, and return it."""
     if scope.chosen is None and any(program.chooses[s] for s in program.bodies[scope.body].segments):
-        scope.phases = bytearray(len(scope.phases))  # begun before feature level 3: nobody noted its branches
+        # started below feature level 3, so its branches are unknown
+        scope.phases = bytearray(len(scope.phases))
     scope.attempts, scope.joins, scope.item, scope.failed = {}, {}, None, None
     scope.item_keys = None
     return scope
 
 
 def late_result(t: Transition, program: Program, scope: Scope) -> bytes | None:
-    """Of a body that was to end early, and whose last steps had their results all the same."""
+    """Return the result of a body that was being stopped but completed anyway, or None."""
     if (
         t.state.level < 2
         or scope.unresolved
@@ -443,7 +445,7 @@ def late_result(t: Transition, program: Program, scope: Scope) -> bytes | None:
 def body_ended(
     t: Transition, x: Execution, program: Program, scope: LoopBody, result: bytes, error: StepError | None
 ) -> None:
-    """A loop body has its result, or has failed and nothing of it runs any more."""
+    """Handle a loop body that has completed, or has failed and has nothing running."""
     inside = list(t.subtree(x, program, scope))
     if error is not None and t.state.level >= 3:
         for each in reversed(inside[1:]):
@@ -464,7 +466,7 @@ def body_ended(
         return  # the loop itself is ending
     loop, index = attempt.loop, scope.path[-1] - attempt.items_before
     loop.results[index] = result
-    if t.state.level >= 3:  # from the same entry of the log on everywhere: versions before do not count
+    if t.state.level >= 3:  # older versions do not count this, so it starts with the level
         loop.size += len(result)
     t.count_bytes(x, len(result))
     loop.running -= 1
@@ -483,7 +485,7 @@ def body_ended(
         t.end_loop(x, program, parent, attempt, loop, error)
         return
     if attempt.loop is not loop:
-        return  # ended while it was broken off
+        return  # the loop has ended meanwhile
     if loop.broken is not None:
         _end_if_broken(t, x, program, parent, attempt, loop)
     else:
@@ -495,7 +497,7 @@ def _is_too_large(t: Transition, loop: LoopState) -> bool:
 
 
 def _too_large(t: Transition, program: Program, attempt: Attempt, loop: LoopState) -> StepError:
-    """Better told before the other items have their effects."""
+    """Return the error for oversized results. It is raised early, before the remaining items have effects."""
     text = (
         f"the results of {loop.done} of {len(loop.items)} items take {loop.size} bytes, and together they may take "
         f"{t.state.limits.loop_results_bytes_max} (limit loop_results_bytes_max): let the last step of the loop's body "
@@ -515,7 +517,7 @@ def end_loop(
     *,
     at_once: bool = False,
 ) -> None:
-    """The loop fails with this error, once what runs in it has ended; `at_once`: writes are stopped too."""
+    """Fail the loop with this error once its running steps have ended. With `at_once`, writes are interrupted too."""
     _break_loop(t, x, program, scope, attempt, loop, error, at_once=at_once)
     if attempt.loop is loop:
         _end_if_broken(t, x, program, scope, attempt, loop)
@@ -540,7 +542,7 @@ def _break_loop(
     *,
     at_once: bool,
 ) -> None:
-    """More items failed than are tolerated: start no more, stop the others; the loop fails when all have ended."""
+    """Start no more items and stop the running ones. The loop fails when all of them have ended."""
     loop.broken = error
     body = program.segments[attempt.segment].body
     iterations = [s for s in (x.scopes or {}).values() if s.body == body and s.path[:-1] == scope.path]
@@ -555,10 +557,10 @@ def _break_loop(
 
 
 def subtree(t: Transition, x: Execution, program: Program, scope: LoopBody) -> Iterator[LoopBody]:
-    """A loop body's scope and those of the loops inside it."""
+    """Yield a loop body's scope, and the scopes of the loops nested in it."""
     yield scope
     if scope.body not in program.bodies_with_loops or (not scope.unresolved and scope.failed is None):
-        return  # the usual cases, no loops inside and all of them done: many bodies at once must not look at each other
+        return  # No inner loop can be running. This avoids a quadratic scan when many bodies run at once.
     for candidate in list((x.scopes or {}).values()):
         body, path = candidate.body, candidate.path
         if len(path) <= len(scope.path):

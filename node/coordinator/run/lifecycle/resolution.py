@@ -1,4 +1,4 @@
-"""A segment is resolved: which of those after it run, which are skipped, and when a scope is done."""
+"""Determines which segments run or are skipped after a segment is resolved, and when a scope is done."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ def propagate_resolution(
     *,
     by_default: bool,
 ) -> None:
-    """Look at everything that this segment's resolution decides; skipping cascades without recursion.
+    """Open or skip the segments that this segment's resolution decides. Skipping cascades without recursion.
 
-    Edges in `live` are live; with `by_default` those too that need no condition.
+    The edges in `live` are live. With `by_default`, so are all unconditional edges.
     """
     live = frozenset(live)  # a step can have thousands of edges
     if program.chooses[segment] and (scope.body == 0 or scope.chosen is not None):
@@ -61,7 +61,7 @@ def propagate_resolution(
 
 
 def scope_done(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
-    """All its segments are resolved."""
+    """Complete the execution or loop body whose segments are all resolved."""
     if isinstance(scope, Execution):
         t.finish(x, "completed")
         return
@@ -72,8 +72,10 @@ def scope_done(t: Transition, x: Execution, program: Program, scope: Scope) -> N
 def note_chosen(
     scope: Scope, program: Program, segment: int, live: Collection[int], *, by_default: bool
 ) -> None:
-    """What the phases do not tell of a segment that is done: conditional edges that were live, and
-    ~segment if those without a condition were not. For `reopen`."""
+    """Store the branches that a finished segment took, which `reopen` cannot tell from the phases.
+
+    These are the live conditional edges, and `~segment` if the unconditional edges were not live.
+    """
     noted = [
         edge.number for edge in program.edges_out[segment] if not edge.live_by_default and edge.number in live
     ]
@@ -85,7 +87,7 @@ def note_chosen(
 
 
 def reopen(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
-    """Go on in a scope from what is done or skipped; everything else begins anew."""
+    """Continue a scope from its done and skipped segments. All others start again."""
     chosen = frozenset(scope.chosen or ())
     phases = scope.phases
     left: dict[int, int] = {}

@@ -1,4 +1,4 @@
-"""A worker has reported: the result is checked, kept and recorded."""
+"""Validates, stores and records the results that workers report."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def report(
     result: SegmentResult,
     held_us: int = 0,
 ) -> None:
-    """The active attempt has a result."""
+    """Apply the result of an active attempt."""
     problem = _problem(program, attempt, result, t.state.level)
     if problem is None:
         problem = _value_problem(t, x, scope, result)
@@ -90,16 +90,18 @@ def _store_outputs(t: Transition, x: Execution, scope: Scope, result: SegmentRes
 
 
 def store_shared_state(t: Transition, x: Execution, scope: Scope, state: bytes) -> None:
-    """Variables and counters as a task has left them. Of one that failed they count only once an error port takes its
-    failure: another attempt begins where this one began."""
+    """Store the variables and counters as a task left them.
+
+    Those of a failed task count only if an error port handles the failure, so a retry starts from the same state.
+    """
     if not (scope.body and t.state.definitions[x.plan].program.reminders):
-        # a body only reads it, and that of a reminder may report when others have changed it
+        # A body only reads the state, and a reminder may report after other steps have changed it.
         t.count_bytes(x, len(state) - len(x.shared or b""))
         x.shared = state
 
 
 def _value_problem(t: Transition, x: Execution, scope: Scope, result: SegmentResult) -> str | None:
-    """Why the values of a result cannot be taken, or what it says of their keys."""
+    """Check a result's payloads and apply its key report. Return why either is invalid, or None."""
     payloads, tenant = t.state.payloads, x.tenant
     why = payloads.reference_problem(tenant, *result.outputs.values())
     if not why and result.spawn is not None:
@@ -116,7 +118,7 @@ def _value_problem(t: Transition, x: Execution, scope: Scope, result: SegmentRes
 def report_late(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, result: SegmentResult
 ) -> None:
-    """It ran while its execution, or its loop body, was already ending: what finished is kept, nothing follows."""
+    """Apply a result whose execution or loop body is already ending. Finished work is stored, but nothing follows."""
     finished = result.error is None and result.wait is None and result.spawn is None
     kind = EntryKind.DONE if finished else EntryKind.STOPPED
     if finished and program.chooses[attempt.segment] and (scope.body == 0 or scope.chosen is not None):
@@ -139,7 +141,7 @@ def record_end(
     result: SegmentResult,
     kind: EntryKind,
 ) -> None:
-    """Into the journal, with its timings."""
+    """Add the end of an attempt to the journal, with its timings."""
     timings = encode_timings(result.timings) if result.timings else None
     entry = JournalEntry(
         kind,
@@ -183,7 +185,7 @@ def _done(
 
 
 def enforce_journal_limit(t: Transition, x: Execution, program: Program) -> None:
-    """An execution that goes on fails when its history is too long."""
+    """Fail a running execution whose journal or retry state has grown too large."""
     entries_max = t.state.limits.journal_max
     unfinished_max = t.state.limits.loop_items_max
     if x.ending or x.status:
@@ -198,7 +200,7 @@ def enforce_journal_limit(t: Transition, x: Execution, program: Program) -> None
 
 
 def duration_s(result: SegmentResult) -> float:
-    """How long the steps of a result ran."""
+    """Return how long the steps of a result ran."""
     last: int | None = None
     for start, duration in result.timings.values():
         if last is None or start + duration > last:
@@ -207,7 +209,7 @@ def duration_s(result: SegmentResult) -> float:
 
 
 def _problem(program: Program, attempt: Attempt, result: SegmentResult, level: int) -> str | None:
-    """Runners run foreign code: what they report is checked before it counts."""
+    """Return why a result is invalid, or None. Runners execute untrusted code, so every report is checked."""
     steps = program.step_sets[attempt.segment]
     if not steps.issuperset(result.outputs):
         return "the runner reported a step that is not in its segment"
@@ -224,7 +226,7 @@ def _problem(program: Program, attempt: Attempt, result: SegmentResult, level: i
             return "the runner reported a question that no approval asks"
         later = () if ask is None else (ask.remind_s, ask.escalate_s)
         for seconds in (result.wait.duration_s, result.wait.until, *later):
-            if seconds is not None and not -WAIT_MAX_S <= seconds <= WAIT_MAX_S:  # not a number included
+            if seconds is not None and not -WAIT_MAX_S <= seconds <= WAIT_MAX_S:  # also rejects NaN
                 return f"the runner reported a wait of {seconds} s (limit {WAIT_MAX_S:.0f})"
     if result.spawn is not None:
         if result.spawn.step not in steps:

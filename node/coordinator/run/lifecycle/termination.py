@@ -1,4 +1,4 @@
-"""An execution ends: nothing new starts, what runs is stopped, then it is terminal."""
+"""Ends an execution: starts no more steps, stops the running ones, and then sets the terminal status."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def end(
 
 
 def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once: bool = False) -> None:
-    """Close what does not run, ask for the end of what may run."""
+    """Close the scope's attempts that are not running, and ask those that may be running to end."""
     for segment, attempt in list(scope.attempts.items()):
         if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
             may_end = program.writes[segment] and not at_once
@@ -107,7 +107,7 @@ def _is_continuable_child(t: Transition, x: Execution) -> bool:
 
 
 def withdraw(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """The active attempt was never handed out, and its execution (or loop body) is ending."""
+    """Close an active attempt that was never dispatched, because its execution or loop body is ending."""
     if has_used_its_key(x, attempt):
         t.note_doubt(x, program, scope, attempt, None)
     t.leave_active(x, program, attempt)
@@ -121,7 +121,7 @@ def withdraw(t: Transition, x: Execution, program: Program, scope: Scope, attemp
 
 
 def settle(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
-    """After an attempt of something that is ending was closed: is it over?"""
+    """Finish an ending execution or a failed loop body if its last active attempt has closed."""
     if x.ending:
         if x.active == 0:
             t.finish(x, x.ending)
@@ -146,7 +146,7 @@ def settle(t: Transition, x: Execution, program: Program, scope: Scope) -> None:
 
 
 def finish(t: Transition, x: Execution, status: str) -> None:
-    """Terminal: leave the hot state. What is kept from here on is history."""
+    """Set the terminal status, and move the execution from the live state to the history."""
     x.status = status
     x.finished_at = t.now
     x.ending = ""
@@ -160,7 +160,7 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     definition = state.definitions[x.plan]
     may_continue = status == "failed" or (status == "cancelled" and _is_continuable_child(t, x))
     if may_continue and state.level >= 3:
-        for scope in reversed(list((x.scopes or {}).values())):  # those inside of others first
+        for scope in reversed(list((x.scopes or {}).values())):  # innermost first
             t.save_stopped_iteration(x, definition.program, scope)
     state.held -= x.held
     state.count_live(x.tenant, -1, -x.held)
@@ -190,12 +190,12 @@ def finish(t: Transition, x: Execution, status: str) -> None:
 
 
 def notify_trigger(t: Transition, x: Execution, trigger: TriggerOrigin) -> None:
-    """It is terminal."""
+    """Notify the trigger that its execution has ended."""
     trigger_rows_of(t.state, trigger).ended(t, x, trigger)
 
 
 def expire(t: Transition, x: Execution, program: Program) -> None:
-    """The execution's own deadline has come."""
+    """Fail an execution that has reached its deadline."""
     x.deadline = 0.0
     if x.ending:
         return

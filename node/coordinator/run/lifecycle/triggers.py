@@ -1,7 +1,8 @@
-"""What starts executions by itself, and is told how they end: rows of a table of a feature, such as schedules.
+"""The interface of trigger tables: feature tables, such as schedules, whose rows start executions.
 
-An execution says what has started it (state/starter.py). Before its first step it needs a turn, a slot of its starter's
-own, and then waits for what the starter says; gate.py has both. `State.runs` has the live ones of each row.
+An execution records its trigger in a `TriggerOrigin`, and the trigger is notified when it ends. Before its first step,
+it needs its *turn*, which is one of the trigger's slots, and then waits for the trigger's dependencies (admission.py).
+`State.runs` has the live executions of each trigger.
 """
 
 from __future__ import annotations
@@ -61,9 +62,12 @@ class TriggerRows(Rows[K, R]):
     def claim(
         self, t: Transition, start: Start, starter: TriggerOrigin, full: str
     ) -> TriggerOrigin | CommandRefused:
-        """Record the decision about this start: the starter as the execution is to have it, if it is to begin. Refused
-        with the code `skipped` is a decision, too; after any other nothing has changed. `full`: why its workflow takes
-        none now."""
+        """Decide whether a start goes ahead, and record the decision. Return the execution's `TriggerOrigin`, or a
+        refusal.
+
+        A refusal with the code `skipped` is also a recorded decision; any other changes nothing. `full` is the reason
+        that the workflow accepts no execution now, if there is one.
+        """
         raise NotImplementedError
 
     def accepted(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
@@ -71,7 +75,7 @@ class TriggerRows(Rows[K, R]):
         raise NotImplementedError
 
     def waits_for(self, state: State, x: Execution, starter: TriggerOrigin) -> str:
-        """What keeps an execution that has its turn from beginning, for people; "": nothing."""
+        """Describe what an execution that has its turn still waits for, or return "" if it can start."""
         raise NotImplementedError
 
     def wait_needs_action(self, state: State, x: Execution, starter: TriggerOrigin) -> bool:
@@ -91,14 +95,14 @@ class TriggerRows(Rows[K, R]):
         return []
 
     def late(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
-        """Its time is over, and it has not ended."""
+        """Handle an execution that has not ended by its `late` time."""
         raise NotImplementedError
 
     def ended(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
-        """It is terminal."""
+        """Handle an execution that has ended."""
         raise NotImplementedError
 
 
 def trigger_rows_of(state: State, starter: TriggerOrigin) -> TriggerRows[Any, Any]:
-    """The table of the row that has started something."""
+    """Return the table that contains an execution's trigger."""
     return cast(TriggerRows[Any, Any], state.more[starter.table])

@@ -1,4 +1,4 @@
-"""Steps that wait: for a time, a signal, what executions share by key."""
+"""Handles steps that wait for a timer, a signal, the cache or a rate limiter."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _KEYED_WAITS: Final = frozenset({"cache_get", "cache_set", "cache_delete", "rate
 
 
 def wait(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait) -> None:
-    """The step asks to be called again later: park it, unless the answer is there."""
+    """Handle a step's request to wait. Park its attempt, or resume it if the outcome is already available."""
     t.drop_resume(x, attempt)
     attempt.number += 1  # a second report of the attempt that asked for the wait is stale
     text = wait.kind if wait.name is None else f"{wait.kind} {wait.name}"
@@ -71,14 +71,14 @@ def wait(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
 
 
 def start_step_timeout(t: Transition, program: Program, attempt: Attempt) -> None:
-    """A step that waits is bounded by its timeout_s from its first wait on."""
+    """Start a step's `timeout_s` at its first wait."""
     timeout_s = program.timeouts[attempt.segment]
     if timeout_s is not None and not attempt.expires:
         attempt.expires = t.now + timeout_s
 
 
 def park_with_timeout(t: Transition, x: Execution, scope: Scope, attempt: Attempt, stage: Stage) -> None:
-    """Park, but not beyond the time that the step has."""
+    """Park an attempt, at most until its step times out."""
     if attempt.expires and not (attempt.due and attempt.due < attempt.expires):
         attempt.due = attempt.expires
         attempt.wall = False
@@ -88,7 +88,7 @@ def park_with_timeout(t: Transition, x: Execution, scope: Scope, attempt: Attemp
 def _handle_keyed_wait(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait
 ) -> bool:
-    """Answer from what executions share by key. True: the attempt is parked until its slot comes."""
+    """Serve a cache or rate limiter request. Return True if the attempt now waits for its reserved time."""
     response = t.read_external(LookupKind.KEYED, _keyed_response, x, scope, attempt, wait)
     if isinstance(response, float):
         attempt.due = response
@@ -134,13 +134,13 @@ def refuse_wait(
     text: str,
     retryable: bool,
 ) -> None:
-    """What the step asks for cannot be: its attempt has failed."""
+    """Fail an attempt whose wait request cannot be served."""
     error = StepError(code, text, program.plan.step_ids[wait.step], retryable)
     t.fail_attempt(x, program, scope, attempt, error, None)
 
 
 def fire(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """The attempt's timer is due."""
+    """Handle an attempt whose timer is due."""
     stage = attempt.stage
     if stage == Stage.DEAD:
         t.expire_dead_letter(x, program, scope, attempt)
@@ -175,7 +175,7 @@ def fire(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
 
 
 def _time_out(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """A step that waits has used up its timeout_s."""
+    """Fail a waiting step that has exceeded its `timeout_s`."""
     node = program.last_steps[attempt.segment]
     limit = format_duration(round((program.timeouts[attempt.segment] or 0.0) * 1e9))
     error = StepError("timeout", f"the step did not end within {limit}", node)
@@ -195,7 +195,7 @@ def _time_out(t: Transition, x: Execution, program: Program, scope: Scope, attem
 def resume(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, value: bytes
 ) -> None:
-    """The wait is over with this value: the step goes on."""
+    """Make a step ready again, with `value` as the outcome of its wait."""
     attempt.resume = value
     t.count_bytes(x, len(value))
     t.retain_payloads(x, value)
@@ -203,7 +203,7 @@ def resume(
 
 
 def take_signal(t: Transition, x: Execution, name: str, at: int = 0) -> bytes:
-    """One that was kept: the oldest, or that at this place."""
+    """Remove and return the buffered signal at index `at`, by default the oldest."""
     signals = x.signals or {}
     payload = signals[name].pop(at)
     if not signals[name]:
@@ -220,7 +220,7 @@ def signal(
     payload: bytes,
     to: tuple[Scope, Attempt] | None = None,
 ) -> None:
-    """Hand the payload to this attempt, or the first one that waits for `name`; or keep it."""
+    """Deliver a signal to `to`, or to the first attempt that waits for `name`. Buffer it if none does."""
     receiver = to or next(waiting_for(x, name), None)
     if receiver is not None:
         scope, attempt = receiver
@@ -238,7 +238,7 @@ def signal(
 
 
 def _cached(t: Transition, x: Execution, scope: Scope, value: bytes | None) -> bytes:
-    """What a step finds in the cache: of a marked value nothing, unless it may have its keys."""
+    """Encode the result of a cache lookup. A classified value is a miss unless the step may use its keys."""
     lock = key_scope_of(value) if value is not None and t.state.level >= 8 else None
     if lock is None:
         return _found(value)
@@ -248,12 +248,12 @@ def _cached(t: Transition, x: Execution, scope: Scope, value: bytes | None) -> b
 
 
 def _found(value: bytes | None) -> bytes:
-    """`{"found": …, "value": …}` of an encoded value, None for none."""
+    """Encode `{"found": …, "value": …}` for an encoded value, or for None as a miss."""
     return _FOUND + value if value is not None else _NOT_FOUND
 
 
 def _rate_of(wait: Wait) -> tuple[int, float]:
-    """(count, window in seconds) of a rate wait. Raises ValueError, CodecError."""
+    """Return (count, window in seconds) of a rate wait. Raises `ValueError` or `CodecError`."""
     request: Any = codec.decode(wait.data or NIL)
     if type(request) is not dict:
         raise ValueError("needs an object")

@@ -1,10 +1,12 @@
-"""What a recording is made of: all that has moved one execution, and what the run rule took from elsewhere meanwhile.
+"""The events of a recording: everything that changed one execution, and the external values that were read.
 
-They belong to their execution. Tags and field order are the format on disk: never reused, new fields go to the end.
+Events belong to their execution. Tags and field order are the on-disk format, so never reuse them, and add new fields
+at the end. Debug bundles store the class and field names of events and of recorded commands, so those names are part of
+a file format too.
 
-A recording **leans** on the record of its execution for what never changes there: how it was started, its inputs, and
-the results of the root's steps that are done. Where that does change, by a retry or a migration, `Before` keeps it.
-The usual report is not in it at all: the journal has all of it (`AsTold`).
+A recording omits data that never changes in the execution's record: how it was started, its inputs, and the results of
+finished root steps. If a retry or a migration does change these, `PriorRecord` preserves them. A typical task report is
+not recorded at all, because the journal describes it fully (`JournaledReports`).
 """
 
 from __future__ import annotations
@@ -19,35 +21,35 @@ from node.coordinator.state.executions.recordings import RecordedRules
 from node.language.messages import Spawn, Usage
 
 IN_RECORD: Final = b""
-"""In place of a value that the record has."""
+"""The placeholder for a value that is in the execution's record."""
 WaitRefusal = tuple[str, str, bool]
-"""(code, text, retryable) of why a step does not get what it asks for."""
+"""The reason that a step's request is refused, as (code, message, retryable)."""
 C = TypeVar("C")
 
 
 class LookupKind(IntEnum):
-    """What the rule asks of the tables that executions share, and what it is told unless all is as usual."""
+    """The kinds of lookups in state outside the execution. The comments give the result, which is None by default."""
 
-    CHANCE = 1  # of a retry's delay: a number in [0, 1)
+    CHANCE = 1  # jitter of a retry's delay: a number in [0, 1)
     SLOT = 2  # True: the step has one already
-    RATE = 3  # its moment, if that is yet to come; or a text: too many wait
+    RATE = 3  # the reserved time if it is in the future, or a message if the limiter is full
     WINDOW = 4  # True: the write has to wait for a grant
-    BREAKER = 5  # (destination, reason) of one that holds it
-    LETTER = 6  # number of the dead letter; (how many there are,) if there is no room
-    HOLD = 7  # True: a hold keeps its dead letter
-    KEYED = 8  # of the cache and of rates: a value, a moment, or `Refusing`
-    CHILD = 9  # its id; or a value for the step, which asks again; or `Refusing`
-    CHILD_END = 10  # the outcome of one that has ended as it began
-    PROBLEM = 11  # why a result does not count: of its payloads, of its keys
+    BREAKER = 5  # (destination, reason) of the breaker that blocks the step
+    LETTER = 6  # the dead letter's number, or (queue size,) if the queue is full
+    HOLD = 7  # True: a legal hold retains its dead letter
+    KEYED = 8  # from the cache or a rate limiter: a value, a time, or a `WaitRefusal`
+    CHILD = 9  # the child's id, a value that makes the step ask again, or a `WaitRefusal`
+    CHILD_END = 10  # the outcome of a child that ended immediately
+    PROBLEM = 11  # why a result's payloads or keys are invalid
     NODE_KIND = 12  # the label `class` of the node that had the attempt
-    BREAKPOINT = 13  # (ids, until when) of those that hold the step
+    BREAKPOINT = 13  # (ids, expiry) of the breakpoints that pause the step
     CHILD_WRITES = 14  # True: the child of a cancelled execution has a running write
     CHILD_WITHOUT_EFFECTS = 15  # True: the version of a new child has no step with an effect
     CHILD_ACTIVE_TIME = 16  # the active time in microseconds, if a child has increased it
 
 
 class LookupResult(Struct, frozen=True, array_like=True, gc=False):
-    """One such answer, for the step of a segment under a loop path."""
+    """The result of one external lookup, for a segment under a loop path."""
 
     about: int
     segment: int
@@ -56,24 +58,26 @@ class LookupResult(Struct, frozen=True, array_like=True, gc=False):
 
 
 class RecordedEvent(Struct, array_like=True, omit_defaults=True, gc=False):
-    """`at`: cluster time. `taken` is complete when the command is applied."""
+    """The base of all recorded events. `at` is cluster time. `taken` is complete once the command has been applied."""
 
     at: float
     taken: list[LookupResult] | None
 
 
 LATER: Final = RecordedEvent(0.0, None)
-"""For `touch`: whoever calls it records the move, once it is known."""
+"""A marker for `touch`, which means that the caller records the event later."""
 
 
 class PlainStart(RecordedEvent, tag=1):
-    """Accepted as its record says, with nothing before its first steps. Any other start is an `Image`."""
+    """A plain start, which the record describes and which waited for nothing. Any other start is an
+    `RecordSnapshot`.
+    """
 
     rules: RecordedRules
 
 
 class SegmentDone(RecordedEvent, tag=2):
-    """A segment of the root has results, which the record has, and more than its entry in the journal tells."""
+    """A completed root segment whose report has more than its journal entry. The results are in the record."""
 
     segment: int
     steps: tuple[int, ...]
@@ -86,20 +90,22 @@ class SegmentDone(RecordedEvent, tag=2):
 
 
 class JournaledReports(RecordedEvent, tag=11):
-    """So many reports have come since the move before, each as the next entry of the journal tells it. Those behind
-    the last move are counted in the record."""
+    """The number of reports since the previous event that the next journal entries describe fully.
+
+    Reports after the last event are counted in the execution's record.
+    """
 
     count: int
 
 
 class WritesGranted(RecordedEvent, tag=12):
-    """Writes above the window, by segment and loop path."""
+    """A grant for writes beyond the write window, each given as (segment, loop path)."""
 
     steps: list[tuple[int, tuple[int, ...]]]
 
 
 class CommandApplied(RecordedEvent, Generic[C], tag=3):
-    """A command of the log, cut down to this execution."""
+    """A command from the log, reduced to the part that concerns this execution."""
 
     command: C
 
@@ -110,21 +116,21 @@ class _StepEvent(RecordedEvent):
 
 
 class SlotAcquired(_StepEvent, tag=4):
-    """It gets a slot."""
+    """A step received a concurrency slot."""
 
 
 class LimitRejected(_StepEvent, tag=5):
-    """It fails for want of a slot, or of a moment of its rate."""
+    """A step failed because it got no concurrency slot or rate reservation."""
 
     why: str
 
 
 class BreakerReleased(_StepEvent, tag=6):
-    """Its breaker lets it go."""
+    """A circuit breaker released a step."""
 
 
 class BreakpointEnded(_StepEvent, tag=13):
-    """A breakpoint that holds it has `ended`: expired, or removed `by` somebody."""
+    """A breakpoint that paused a step has ended. `ended` is "expired" or "removed", and `by` is who removed it."""
 
     breakpoint: str
     ended: str
@@ -132,21 +138,23 @@ class BreakpointEnded(_StepEvent, tag=13):
 
 
 class ChildEnded(_StepEvent, tag=7):
-    """The execution that it waits for."""
+    """The child execution that a step waits for has ended."""
 
     outcome: bytes
     is_in_doubt: bool = False  # a write of the child may be in doubt; from feature level 20
 
 
 class RulesChanged(RecordedEvent, tag=8):
-    """Of the cluster, since the move before."""
+    """The cluster's feature level or limits have changed since the previous event."""
 
     rules: RecordedRules
 
 
 class SettledStep(Struct, frozen=True, array_like=True, gc=False):
-    """A step has its result. `value` None: it was skipped within its task. `ports`: which it has taken and which not,
-    where its value cannot be read by everybody."""
+    """A step's result. `value` is None if the step was skipped within its task.
+
+    `ports` says which ports were taken, if not everyone may read the value.
+    """
 
     step: str
     path: tuple[int, ...]
@@ -155,7 +163,7 @@ class SettledStep(Struct, frozen=True, array_like=True, gc=False):
 
 
 class SpawnedLoop(Struct, frozen=True, array_like=True):
-    """A loop has asked for rounds. The first of them has the index `first` in its path."""
+    """A loop's request for iterations, the first of which has the path index `first`."""
 
     step: str
     path: tuple[int, ...]
@@ -164,14 +172,16 @@ class SpawnedLoop(Struct, frozen=True, array_like=True):
 
 
 class SharedStateUpdate(Struct, frozen=True, array_like=True):
-    """The state that steps share, as a task has reported it: with the changes of these further steps."""
+    """The shared state as a task reported it, including the changes of `steps`."""
 
     value: bytes
     steps: list[str]
 
 
 class InheritedValues(Struct, frozen=True, array_like=True):
-    """What a fork has of its origin, and its record does not keep. It belongs to the fork."""
+    """The values that a fork inherits from its origin and that its record does not contain. They belong to
+    the fork.
+    """
 
     settled: list[SettledStep]
     spawned: list[SpawnedLoop]
@@ -179,19 +189,25 @@ class InheritedValues(Struct, frozen=True, array_like=True):
 
 
 class RecordSnapshot(RecordedEvent, tag=9):
-    """The execution as a command has left it that has no move of its own: a fork, a retry, a migration, what happens
-    before the first step, what features do. Its journal lacks the first `entries`, which are as they were."""
+    """A snapshot of the execution after a command that has no event of its own.
+
+    Such commands are forks, retries, migrations, admission, and the commands of features. The journal omits its first
+    `entries` entries, which are unchanged.
+    """
 
     rules: RecordedRules
     record: bytes
     entries: int
     letters: list[DeadLetter]
-    inherited: InheritedValues | None = None  # of a fork, as it begins
+    inherited: InheritedValues | None = None  # only in a fork's first image
 
 
 class PriorRecord(RecordedEvent, tag=10):
-    """The record, without its journal, that the moves up to here lean on. Ahead of a migration it has its values and
-    its definition; ahead of a retry it leans on the next one."""
+    """The record, without its journal, that the preceding events refer to.
+
+    Before a migration, it includes its values and its definition. Before a retry, it refers to the next record for
+    them.
+    """
 
     record: bytes
     control: bytes = b""

@@ -1,8 +1,10 @@
-"""The run rule notes what moves an execution, and what it takes from elsewhere (docs/adr/0054-record-and-compute.md).
+"""Records the events that change an execution, and the external values that they read.
 
-Whoever changes an execution calls `touch` first. With a command or a move, that is what is recorded, and whatever it
-needs of the tables that executions share goes through `outside`. Without one the execution is recorded as the command
-leaves it: always right, and as big as the execution is.
+Call `touch` before changing an execution. If it is given a command or an event, that is recorded, and every lookup in
+tables that executions share must go through `read_external`. Otherwise an image of the execution is recorded after the
+command. That is always correct, but as large as the execution.
+
+See docs/adr/0054-record-and-compute.md.
 """
 
 from __future__ import annotations
@@ -51,14 +53,17 @@ More = TypeVarTuple("More")
 
 
 PendingImage = tuple[Execution, int, int, bool, InheritedValues | None]
-"""An image that is taken when the command is over: (of whom, entries of its journal by then, its migrations by then,
-whether a move of it goes on that may take more, what a fork has kept)."""
+"""An image to take when the current command ends.
+
+The fields are the execution, its journal length and migration count at the time of the request, whether an event is in
+progress that may make more lookups, and a fork's inherited values.
+"""
 PendingReport = tuple[Execution, int, SegmentResult, str | None, int]
-"""(execution, segment, result, node, `held_us`) of a report that has needed no move so far."""
+"""A report that has not needed an event so far: (execution, segment, result, node, `held_us`)."""
 
 
 def touch(t: Transition, x: Execution, by: Command | RecordedEvent | None = None) -> None:
-    """Call before anything of an execution changes."""
+    """Mark an execution as changed, and record the cause `by`. Call this before changing anything in it."""
     state = t.state
     state.before_change(x)
     t.fx.touched.append(x)
@@ -74,7 +79,7 @@ def touch(t: Transition, x: Execution, by: Command | RecordedEvent | None = None
 
 
 def record(t: Transition, x: Execution, event: RecordedEvent) -> None:
-    """Of one that has a recording, and is touched."""
+    """Add an event to the recording of an execution that has one and has been touched."""
     if x.recording in t.images:
         return
     in_force = t.state.rules()
@@ -85,7 +90,7 @@ def record(t: Transition, x: Execution, event: RecordedEvent) -> None:
 
 
 def record_report(t: Transition) -> None:
-    """The journal will not tell all of the report that is being applied."""
+    """Record the current report as an event, because the journal will not describe it fully."""
     if t.reporting is not None:
         (x, segment, result, node, held_us), t.reporting = t.reporting, None
         details = result.live, result.state, result.timings, result.usage, node, held_us
@@ -93,8 +98,10 @@ def record_report(t: Transition) -> None:
 
 
 def _without_keys(command: Any) -> Any:
-    """A report may bring the seed of a key and digests of subjects, which must be gone when their row is erased. Only
-    what goes through `outside` looks at them."""
+    """Remove key seeds and subject digests from a report, because they must not outlive the erasure of their row.
+
+    Only external lookups use them.
+    """
     result = getattr(command, "result", None)
     if result is None or (result.marked is None and (result.wait is None or result.wait.key is None)):
         return command
@@ -113,7 +120,7 @@ def _add(t: Transition, x: Execution, event: RecordedEvent) -> None:
 def begin_recording(
     t: Transition, x: Execution, inherited: InheritedValues | None = None, *, is_plain: bool = False
 ) -> None:
-    """Of a new execution, which has its number. `is_plain`: nothing stands before its first steps."""
+    """Start recording a new execution, which has its number. `is_plain` means that it need not wait for admission."""
     if t.state.level < RECORDING_LEVEL:
         return
     in_force = t.state.rules()
@@ -135,16 +142,21 @@ def read_external(
     attempt: Attempt,
     *more: *More,
 ) -> A:
-    """The one way of a move to what is not its execution's. `ask` may change the shared tables, and nothing of `x`; its
-    answer is a plain value, None where all is as usual. Who computes a moment later reads the answer instead."""
+    """Look up state outside the execution, and record the result. An event must not access such state in any other way.
+
+    `lookup` may change shared tables, but not `x`. It returns a plain value, or None in the default case. A replay
+    reads the recorded result instead of calling it.
+    """
     return t.record_lookup(kind, lookup(t, x, scope, attempt, *more), x, scope, attempt)
 
 
 def record_lookup(
     t: Transition, kind: LookupKind, result: A, x: Execution, scope: Scope, attempt: Attempt
 ) -> A:
-    """The same for what each step asks, and where asking changes nothing that is computed later: ask, and come here
-    only with an answer, or where there are `t.answers`."""
+    """Record the result of a lookup that the caller made itself, as a fast path for lookups that every step makes.
+
+    The lookup must change nothing that a replay computes. Call this only if there is a result or `t.answers` is set.
+    """
     if result is None or not x.recording:
         return result
     if t.reporting is not None and t.reporting[0] is x:
@@ -152,7 +164,7 @@ def record_lookup(
     if x.recording in t.images and not t.images[x.recording][3]:
         return result
     at = -1
-    while t.fx.moves[at][0] != x.recording:  # its children's may have come since
+    while t.fx.moves[at][0] != x.recording:  # skip later events of its children
         at -= 1
     event: Any = t.fx.moves[at][2]
     event.taken = event.taken or []
@@ -161,17 +173,20 @@ def record_lookup(
 
 
 def request_image(t: Transition, x: Execution, *, is_within_event: bool = False) -> None:
-    """`is_beside_move`: an `ask` has to change something of the execution after all, that the move does not look at."""
+    """Request an image of the execution at the end of the command.
+
+    `is_within_event` means that a lookup must change a field of the execution which the current event does not read.
+    """
     if x.recording and x.recording not in t.images:
         t.images[x.recording] = x, len(x.journal), times_migrated(x), is_within_event, None
 
 
 def take_images(t: Transition) -> None:
-    """A command is over."""
+    """Record the requested images. Call this at the end of a command."""
     state = t.state
     pending, t.images = t.images, {}
     for x, entries, migrations, _, inherited in pending.values():
-        entries = entries if migrations == times_migrated(x) else 0  # else they all have other numbers
+        entries = entries if migrations == times_migrated(x) else 0  # a migration renumbers all entries
         x.rules = state.rules().mark
         image = replace(
             _without_stored_values(x, state.definitions[x.plan].program), journal=x.journal[entries:]
@@ -187,7 +202,7 @@ def take_images(t: Transition) -> None:
 
 
 def record_previous(t: Transition, x: Execution, *, is_migration: bool) -> None:
-    """Call before something changes that its recording leans on."""
+    """Record the execution's current record. Call this before changing data that the recording refers to."""
     if not x.recording:
         return
     definition = t.state.definitions[x.plan]
@@ -202,7 +217,7 @@ def record_previous(t: Transition, x: Execution, *, is_migration: bool) -> None:
 
 
 def _without_stored_values(x: Execution, program: Program) -> Execution:
-    """A shallow copy without the values that its record keeps."""
+    """Return a shallow copy without the values that the execution's record retains."""
     outputs = dict(x.outputs)
     for segment in program.segments:
         if segment.scope == 0 and x.phases[program.local[segment.index]] & PHASE_MASK == SegmentPhase.DONE:

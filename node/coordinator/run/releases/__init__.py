@@ -1,0 +1,1 @@
+"""Counts, evaluates and advances canary releases. Read `canary_analysis.py` first."""

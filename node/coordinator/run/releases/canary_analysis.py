@@ -1,7 +1,9 @@
-"""What the counts of a release come to. Pure, and part of `apply`: another number here is another rule of it.
+"""Canary analysis: decides from a release's counters whether to advance, complete or roll back.
 
-Intervals are over all executions that have begun, not over the judged ones: failures come sooner than successes, so
-among the judged ones the younger version would always look worse.
+This module is pure and part of `apply`, so changing a constant here changes the rules of the state machine.
+
+Confidence intervals use all started executions, and not only the evaluated ones. Failures arrive sooner than successes,
+so among the evaluated ones the newer version would always look worse.
 """
 
 from __future__ import annotations
@@ -24,25 +26,28 @@ from node.tenants import name_of
 SLOW_S_MIN: Final = 10.0
 SLOW_TIMES: Final = 3
 BAD_MIN: Final = 3
-"""Bad executions before a release turns back. It is looked at every second, and by the intervals alone an equally good
-version would be turned back twice as often (ADR 0045)."""
+"""The minimum number of bad executions for a rollback.
+
+A release is checked every second. With the intervals alone, an equally good version would be rolled back twice as often
+(ADR 0045).
+"""
 
 GROW, COMPLETE, ROLL_BACK, EXPIRE = "grow", "complete", "turn_back", "expire"
 GIVE_WAY: Final = "give_way"
-"""No verdict: a release with a promise ends for somebody else's change, and nothing is held against its version."""
+"""The action that ends an optimizer experiment because of someone else's change, without blaming its version."""
 WAITS_FOR_ANALYTICS: Final = "the tables, to compare both versions in what was promised"
-"""What such a release waits for last, in each step in which both versions get starts."""
+"""The last condition that an experiment waits for, in each step in which both versions get starts."""
 
 
 class CanaryVerdict(NamedTuple):
-    """`action` "": it stays, and `why` is what it waits for."""
+    """The result of canary analysis. An empty `action` means no change, and `why` then says what it waits for."""
 
     action: str
     why: str
 
 
 def bad_rate_interval(tally: OutcomeTally) -> tuple[float, float]:
-    """Of its share of bad ones."""
+    """Return the Wilson confidence interval of the share of bad executions."""
     return wilson(tally.bad, _started_count(tally))
 
 
@@ -58,7 +63,7 @@ def slow_after_s(*tallies: OutcomeTally) -> float:
 
 
 def release_tallies(state: State, key: str, release: CanaryRelease) -> tuple[OutcomeTally, OutcomeTally]:
-    """Of the old and the new version, since the release began."""
+    """Return the tallies of the old and the new version since the release started."""
     if release.counted is not None:
         return release.counted
     slices = [
@@ -71,17 +76,20 @@ def release_tallies(state: State, key: str, release: CanaryRelease) -> tuple[Out
 
 
 def pending_executions(state: State, key: str, release: CanaryRelease, version: int) -> dict[str, Execution]:
-    """Those of one side that are not judged yet, oldest first."""
+    """Return one version's executions that have not been evaluated yet, oldest first."""
     return state.canary_pending.get((*name_of(key), release.number, version), {})
 
 
 def baseline_tally(release: CanaryRelease, old: OutcomeTally) -> OutcomeTally:
-    """Executions of the same time, which meet the same outages; while these are few, the earlier ones too."""
+    """Return the baseline: the old version's executions during the release, which meet the same outages.
+
+    While there are too few of them, those from before the release are added.
+    """
     return old if old.judged >= release.terms.judged_min else sum_tallies((old, release.earlier))
 
 
 def verdict_in(state: State, key: str, release: CanaryRelease, now: float) -> CanaryVerdict:
-    """Of a release that has not ended."""
+    """Return the current verdict on a running release."""
     old, new = release_tallies(state, key, release)
     oldest = next(iter(pending_executions(state, key, release, release.new).values()), None)
     return verdict(
@@ -92,9 +100,9 @@ def verdict_in(state: State, key: str, release: CanaryRelease, now: float) -> Ca
 def verdict(
     release: CanaryRelease, old: OutcomeTally, new: OutcomeTally, now: float, oldest_at: float
 ) -> CanaryVerdict:
-    """`oldest_at`: when the oldest execution of the new version began that is not judged."""
+    """Compute a verdict from tallies. `oldest_at` is the start of the new version's oldest unevaluated execution."""
     comparison = f"{_describe_tally(new, release.new)}, and {_describe_tally(old, release.old)}"
-    # Without any, the old version counts as with one good execution: else nothing could be surely worse.
+    # An old version without executions counts as having one good one, or nothing could be clearly worse.
     is_clearly_worse = bad_rate_interval(new)[0] > wilson(old.bad, max(_started_count(old), 1))[1]
     if is_clearly_worse and new.bad >= min(BAD_MIN, release.terms.judged_min):
         return CanaryVerdict(ROLL_BACK, comparison)
@@ -128,7 +136,7 @@ def _waits_for(
         return f"a clear difference, or none: {comparison}"
     if now < due:
         return "the end of this step's time"
-    # A step must not outrun those that hang. The leader counts them within a second.
+    # Do not advance past hanging executions. The leader counts them as slow within a second.
     if oldest_at < due and now < due + max(release.slow_s, SLOW_S_MIN) + 2:
         return f"the last executions of version {release.new} that began in this step"
     if release.has_promise and release.share < SHARE_SCALE and release.vouched <= release.step:
@@ -137,8 +145,10 @@ def _waits_for(
 
 
 def _may_be_worse(old: OutcomeTally, new: OutcomeTally, least: int) -> bool:
-    """Is the new share of bad ones above the old interval, among the judged or among all? The interval of a few is so
-    wide that anything would pass: then their share itself counts."""
+    """Return whether the new bad rate exceeds the old interval, among either evaluated or all executions.
+
+    With few old executions, the interval is so wide that anything would pass, so their actual rate is used.
+    """
     for of_old, of_new in ((old.judged, new.judged), (_started_count(old), _started_count(new))):
         most = wilson(old.bad, of_old)[1] if old.judged >= least else old.bad / max(of_old, 1)
         if new.bad / of_new > most:

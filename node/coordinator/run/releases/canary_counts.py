@@ -1,5 +1,8 @@
-"""Executions that a label has started during its release are counted for it, each once: in `apply`, so that every
-replica has the counts. Only slices are written to; judge.py sums them up and judges."""
+"""Counts each execution that a label starts during its canary release exactly once.
+
+This runs in `apply`, so every replica has the counts. It writes only per-slice rows, which canary_analysis.py sums and
+evaluates.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,10 @@ if TYPE_CHECKING:
 
 
 def enrol_in_release(t: Transition, x: Execution, label: str, draw: int) -> None:
-    """Between `accept` and `begin`. `label` "": it was started by its number."""
+    """Enrol an execution in its label's running release, if any. Call this between `accept` and `begin`.
+
+    `label` is "" if the execution was started by version number.
+    """
     state = t.state
     if state.level < LABELS_LEVEL:
         return
@@ -33,14 +39,14 @@ def enrol_in_release(t: Transition, x: Execution, label: str, draw: int) -> None
 
 
 def exclude_from_release(t: Transition, x: Execution) -> None:
-    """It says nothing of its version any more. Call before that changes."""
+    """Remove an execution from its release without counting it. Call this before its version changes."""
     if x.release:
         t.state.drop_canary_pending(x)
         x.release = 0
 
 
 def count_ended(t: Transition, x: Execution) -> None:
-    """It is terminal."""
+    """Count the outcome of an execution that has ended."""
     if (found := _take_tally(t, x)) is not None:
         release, tally = found
         took_s = active_s(t.state, x, t.now)
@@ -50,19 +56,19 @@ def count_ended(t: Transition, x: Execution) -> None:
 
 
 def count_dead(t: Transition, x: Execution) -> None:
-    """It has a dead letter."""
+    """Count an execution as bad because it has a dead letter."""
     if (found := _take_tally(t, x)) is not None:
         found[1].dead_letters += 1
 
 
 def count_slow(t: Transition, x: Execution) -> None:
-    """It has taken too long, and goes on."""
+    """Count a running execution as bad because it is too slow."""
     if (found := _take_tally(t, x)) is not None:
         found[1].slow += 1
 
 
 def _take_tally(t: Transition, x: Execution) -> tuple[CanaryRelease, OutcomeTally] | None:
-    """Of one that its release waits for. None: that is over."""
+    """Mark a pending execution as counted, and return its release and tally. Return None if the release has ended."""
     state, number, key = t.state, x.release, key_of(x.tenant, x.workflow_id)
     state.drop_canary_pending(x)
     x.release = 0
@@ -79,7 +85,7 @@ def _take_tally(t: Transition, x: Execution) -> tuple[CanaryRelease, OutcomeTall
 
 
 def counts_of(state: State, key: str, number: int, execution_id: str) -> ReleaseCounts:
-    """Of this execution's slice in a workflow's release, to be changed."""
+    """Return the release counters of this execution's slice, and mark them as changed."""
     rows, row_key = state.release_counts, (key, number, crc32(execution_id.encode()) % SLICES)
     if row_key not in rows:
         rows[row_key] = ReleaseCounts(OutcomeTally(), OutcomeTally())

@@ -1,4 +1,4 @@
-"""How a release takes its steps and ends, whichever command leads to that. Part of `apply`."""
+"""Advances and ends canary releases, for all commands that do so. Part of `apply`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _STATUS_BY_ACTION = {
 
 
 def advance_release(context: ApplyContext, key: str, release: CanaryRelease, author: MoveAuthor) -> None:
-    """To its next step; behind the last one it completes."""
+    """Move a release to its next step, or complete it after the last one."""
     if release.share == SHARE_SCALE:
         end_release(context, key, release, canary_analysis.COMPLETE, author, is_promoted=True)
         return
@@ -39,7 +39,7 @@ def end_release(
     *,
     is_promoted: bool,
 ) -> None:
-    """`is_taken`: the label stays with the new version."""
+    """End a release. With `is_promoted`, the label moves to the new version."""
     outcome = ": ".join(filter(None, [author.by and f"by {author.by}", author.reason]))
     counted = canary_analysis.release_tallies(context.state, key, release)
     workflow = store_release(
@@ -58,13 +58,13 @@ def end_release(
 
 
 def end_experiment(context: ApplyContext, key: str, workflow: StoredWorkflow, by: str, why: str) -> None:
-    """Ends the release under way, if it has a promise."""
+    """End the workflow's running release if it is an optimizer experiment."""
     if (release := workflow.running) is not None and release.has_promise:
         end_release(context, key, release, canary_analysis.GIVE_WAY, MoveAuthor(by, why), is_promoted=False)
 
 
 def store_release(state: State, key: str, release: CanaryRelease) -> StoredWorkflow:
-    """In the place of the workflow's release."""
+    """Replace the workflow's release, and return the workflow."""
     workflow = state.workflows[key]
     workflow.release = release
     state.workflows[key] = workflow

@@ -1,4 +1,4 @@
-"""Dead letters: steps that have failed for good and wait for a person."""
+"""Creates, redrives, resolves and purges dead letters: steps that failed permanently and wait for a person."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _LEGAL_HOLD_EXTENSION_S: Final = 86_400.0
 
 
 def note_failure(t: Transition, program: Program, attempt: Attempt, error: StepError, number: int) -> None:
-    """Remember the last failures where a dead letter may have to show them."""
+    """Remember a recent failure, if the step's policy can create a dead letter that shows it."""
     if program.exhausted[attempt.segment] != "fail":
         failures = attempt.errors = attempt.errors or []
         failures.append(dl.failure_of(error, number, t.now))
@@ -45,7 +45,7 @@ def create_dead_letter(
     error: StepError,
     result: SegmentResult | None,
 ) -> bool:
-    """The step waits as a dead letter, if its policy says so and there is room. False: it fails."""
+    """Turn a failed step into a dead letter. Return False if its policy is `fail` or the queue is full."""
     kind = program.exhausted[attempt.segment]
     if kind == "fail":
         return False
@@ -124,7 +124,7 @@ def _next_number(t: Transition, x: Execution, scope: Scope, attempt: Attempt) ->
 
 
 def _unpause_after(t: Transition, x: Execution, program: Program, letter: dl.DeadLetter) -> None:
-    """Where a step's policy has paused the execution, it goes on when no such step waits any more."""
+    """Resume an execution that the `pause` policy paused, once no step with that policy waits any more."""
     if letter.kind != dl.PAUSE or x.paused is None or x.paused.by != dl.BY_POLICY or x.ending or x.status:
         return
     if all(other.kind != dl.PAUSE for other in t.state.deadletters.of_execution(x.id)):
@@ -135,7 +135,7 @@ def _unpause_after(t: Transition, x: Execution, program: Program, letter: dl.Dea
 def take_dead_letter(
     t: Transition, x: Execution, scope: Scope, attempt: Attempt, *, fired: bool = False
 ) -> dl.DeadLetter:
-    """The wait is over: no letter any more."""
+    """Remove and return an attempt's dead letter, which ends its wait."""
     t.unpark(x, scope, attempt, fired=fired)
     letter = t.state.deadletters.remove(attempt.dead)
     attempt.dead = 0
@@ -189,7 +189,7 @@ def redrive_dead_letter(
 def resolve_dead_letter(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, value: bytes
 ) -> None:
-    """The step is done with this value as its result; that this is sound was checked."""
+    """Complete the step with `value` as its result. The caller has checked that this is allowed."""
     letter = t.take_dead_letter(x, scope, attempt)
     t.state.deadletters.totals.resolved += 1
     segment = attempt.segment
@@ -208,7 +208,7 @@ def resolve_dead_letter(
 
 
 def expire_dead_letter(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
-    """Its time is over. One that is held gets another day."""
+    """Purge an expired dead letter. One under legal hold is extended by up to a day instead."""
     if not t.read_external(
         LookupKind.HOLD, lambda t, x, *_: bool(t.state.holds.of_execution(x)) or None, x, scope, attempt
     ):
@@ -225,7 +225,7 @@ def expire_dead_letter(t: Transition, x: Execution, program: Program, scope: Sco
 def purge_dead_letter(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, *, by_age: bool = False
 ) -> None:
-    """The step fails after all, with the error that it had."""
+    """Discard a dead letter, and fail the step with its original error."""
     letter = t.take_dead_letter(x, scope, attempt, fired=by_age)
     totals = t.state.deadletters.totals
     if by_age:

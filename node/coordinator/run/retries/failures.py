@@ -1,4 +1,4 @@
-"""A step fails, or its worker is lost: another attempt, an error port, a dead letter, or the end."""
+"""Handles a failed step or a lost worker with a retry, an error port, a dead letter, or the scope's failure."""
 
 from __future__ import annotations
 
@@ -23,16 +23,16 @@ if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
 HANDED_OVER: Final = "handed_over"
-"""The code of a loss that was planned, as its node leaves: it counts against no limit. From feature level 14 on."""
+"""The code of a planned loss, when a node leaves. It counts against no limit. From feature level 14 on."""
 _UNKNOWN_OUTCOME_TEXT: Final = "it is not known whether the step took effect"
 _ITEM_CHARS_MAX: Final = 1000
-"""Of the item in an error that a runner reports; sealed, its beginning takes some 400."""
+"""The maximum length of the loop item in a reported error. An encrypted excerpt takes about 400 characters."""
 RETRY_AFTER_S_MAX: Final = 86_400
 """The longest delay that a service can request. It covers a daily quota. Changing it changes a rule of `apply`."""
 _HTTP_RETRY_AFTER_S_MAX: Final = 3600.0
 """Release 0.22.0 promises that an `http` step waits no longer than this, or than the policy's `max_interval_s`."""
 _IN_DOUBT_RETRY_POLICY: Final = RetryPolicy(max_attempts=5, initial_interval_s=0.5, jitter=0.25)
-"""Of a repeatable write without an answer, beside the attempts of its policy: they outlast a server's restart."""
+"""The extra retries of a repeatable write with an unknown outcome. They last longer than a server restart."""
 
 
 def fail_attempt(
@@ -46,7 +46,7 @@ def fail_attempt(
     *,
     is_loop: bool = False,
 ) -> None:
-    """The attempt (no longer active) failed: another one follows if the policy allows, else the step has failed."""
+    """Retry a failed attempt if its policy allows, and otherwise fail the step. The attempt is no longer active."""
     policy = program.retries[attempt.segment]
     is_repeatable = program.segments[attempt.segment].repeatable
     is_unreachable = is_repeatable and is_still_unreachable(attempt, error)
@@ -113,7 +113,7 @@ def _retry(
     failed: int,
 ) -> None:
     if attempt.resume is not None and not attempt.resume.startswith(RECEIVED):
-        # a wait step waits anew; but a signal was acknowledged, and comes only once
+        # A wait step waits again, but a received signal is retained because it arrives only once.
         t.save_outcome(x, scope, attempt)
     attempt.expires = 0.0
     attempt.wall = False
@@ -149,11 +149,10 @@ def lose(
     *,
     at_fault: bool,
 ) -> None:
-    """The worker of the active attempt is gone, and it may have run.
+    """Handle an active attempt whose worker is gone and that may have run.
 
-    A write is in doubt: `outcome_unknown`, followed by another attempt only if it is repeatable, or if its policy has
-    one left.
-    Anything else is handed out again, unless it keeps taking runners with it.
+    A write fails with `outcome_unknown`, and is retried only if it is repeatable or its policy has attempts left. Any
+    other task is dispatched again, unless it has crashed runners or been lost too often.
     """
     t.leave_active(x, program, attempt)
     record_host_of_lost_attempt(t, x, program, attempt.segment)
@@ -185,8 +184,10 @@ def lose(
 def give_more_memory(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError
 ) -> bool:
-    """A pure or read step that had too little goes again with twice as much, up to its `memory_max`. That uses up no
-    retry. False: this failure is none of these."""
+    """Rerun a pure or read step that ran out of memory with twice as much, up to its `memory_max`.
+
+    This uses up no retry. Return False if the failure does not qualify.
+    """
     requested, size = program.resources[attempt.segment], size_of(program, attempt)
     if requested is None or size is None or error.code != "out_of_memory":
         return False
@@ -231,7 +232,7 @@ def fail_permanently(
     *,
     is_loop: bool = False,
 ) -> None:
-    """No further attempt follows: an error port takes it, or a dead letter, or its scope fails."""
+    """Handle a step's final failure: follow its error port, create a dead letter, or fail its scope."""
     error = with_loop_location(t, program, scope, error, error.node or program.last_steps[attempt.segment])
     plan = program.segments[attempt.segment]
     # only the last step of a segment has error edges; a loop is the first of its segment
@@ -280,7 +281,7 @@ def _handle_failure(
     error: StepError,
     plan: SegmentPlan,
 ) -> None:
-    """The step has an error port or a guard: its failure becomes its output, and only those edges are live."""
+    """Make the error the output of a step with an error port or a guard, and activate only its error edges."""
     step = plan.steps[-1]
     error = truncate_error(error)
     value = error_value(
@@ -289,7 +290,7 @@ def _handle_failure(
         message=error.message,
         type=error.type,
         attempts=attempt.failures + 1,
-        # of what failed in the loop that this step is
+        # Set only if this step is a loop and the error comes from inside it.
         item=error.item if len(error.path) > len(scope.path) else "",
         place=error.place if len(error.path) > len(scope.path) else "",
     )
@@ -305,7 +306,7 @@ def _handle_failure(
 def with_loop_location(
     t: Transition, program: Program, scope: Scope, error: StepError, step: str
 ) -> StepError:
-    """The error with the item of the loop for which the step ran, if it does not say so already."""
+    """Add the current loop item and location to an error that does not have them yet."""
     if scope.body == 0 or error.path or t.state.level < 2:
         return error
     item = error.item if len(error.item) <= _ITEM_CHARS_MAX else ""
@@ -318,7 +319,7 @@ def with_loop_location(
 
 
 def format_loop_location(program: Program, body: int, path: tuple[int, ...], step: str) -> str:
-    """A step in a loop's body with the items for which it ran: `share[137]`, `orders[2].share[7]`."""
+    """Format a step in a loop with its item indexes, such as `share[137]` or `orders[2].share[7]`."""
     parts = [f"{step}[{path[-1]}]"]
     for index in reversed(path[:-1]):
         loop = program.loop_of[body]
@@ -328,7 +329,7 @@ def format_loop_location(program: Program, body: int, path: tuple[int, ...], ste
 
 
 def fail_scope(t: Transition, x: Execution, program: Program, scope: Scope, error: StepError) -> None:
-    """A failure that nothing handles: the execution ends, or the loop body around it."""
+    """Fail the execution or the enclosing loop body because of an unhandled error."""
     if isinstance(scope, Execution):
         t.end(x, program, "failed", _execution_error(program, error))
         return
@@ -339,27 +340,27 @@ def fail_scope(t: Transition, x: Execution, program: Program, scope: Scope, erro
 
 
 def retry_delay_s(policy: RetryPolicy, failures: int, chance: float) -> float:
-    """Wait before the attempt that follows failure number `failures` (from 1); `chance` is in [0, 1).
+    """Return the delay after failure number `failures`, counted from 1. `chance` is in [0, 1).
 
-    Exponential, capped, and `jitter` of it random: 1.0 is full jitter, from 0 to the whole delay.
+    The delay grows linearly or exponentially up to a cap. The fraction `jitter` of it is random, so 1.0 is full jitter.
     """
     if policy.backoff == "linear":
         ceiling = min(policy.max_interval_s, policy.initial_interval_s * failures)
     else:
-        exponent = min(failures - 1, 64)  # beyond, the cap has long decided
+        exponent = min(failures - 1, 64)  # the cap applies long before this
         ceiling = min(policy.max_interval_s, policy.initial_interval_s * policy.multiplier**exponent)
     return ceiling * (1.0 - policy.jitter) + ceiling * policy.jitter * chance
 
 
 def may_retry(policy: RetryPolicy, error: StepError) -> bool:
-    """Whether the policy lets another attempt follow this error, if any are left."""
+    """Return whether the policy allows a retry after this error, provided that attempts are left."""
     if not error.retryable or error.code in policy.non_retryable or error.type in policy.non_retryable:
         return False
     return not policy.retry_on or any(part in error.code or part in error.message for part in policy.retry_on)
 
 
 def _execution_error(program: Program, error: StepError) -> StepError:
-    """The error of the execution that a step's failure makes; level 1 has the original's text."""
+    """Return the execution's error for a step's failure. Language version 1 uses the original engine's wording."""
     if program.level != 1 or error.node is None:
         return error
     prefix = f"error executing node {error.node}: "

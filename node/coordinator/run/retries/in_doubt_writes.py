@@ -37,8 +37,10 @@ _NOT_SENT: Final = frozenset(
         "url_refused",
     }
 )
-"""Codes of attempts that did not get as far as the other side: they say nothing of those before. Nor does a status such
-as 503, which often comes from something in front of it."""
+"""Error codes of attempts that never reached the service, and so say nothing about earlier attempts.
+
+The same applies to a status such as 503, which often comes from a proxy.
+"""
 _REQUEST_NOT_BUILT: Final = frozenset(
     {
         "erased",
@@ -61,7 +63,9 @@ _REQUEST_NOT_BUILT: Final = frozenset(
         "wrong_type",
     }
 )
-"""The same from feature level 10 on: after a migration a step may fail to make the request that it has sent before."""
+"""More such codes, from feature level 10. After a migration, a step may fail to build a request that it
+sent before.
+"""
 _NOT_CONNECTED: Final = frozenset(
     {
         "address_refused",
@@ -72,7 +76,7 @@ _NOT_CONNECTED: Final = frozenset(
         "package_missing",
     }
 )
-"""The same from feature level 11 on, of the steps of packages."""
+"""More such codes, from feature level 11, for the steps of packages."""
 
 
 def leaves_doubt(level: int, program: Program, attempt: Attempt, error: StepError) -> bool:
@@ -94,8 +98,10 @@ def left_doubt_before_0_23(level: int, was_in_doubt: bool, error: StepError) -> 
 
 
 def is_still_unreachable(attempt: Attempt, error: StepError) -> bool:
-    """Nobody knows what came of a repeatable write, and its repetition has not found out: it has not reached the other
-    side, or has let an exception through, which may be that of a broken socket."""
+    """Return whether repeating an in-doubt, repeatable write has left its outcome unknown.
+
+    That is so if it did not reach the service, or raised an exception that could come from a broken socket.
+    """
     return attempt.is_unsure and (
         error.code in _NOT_CONNECTED
         or error.code == "store_unavailable"
@@ -105,7 +111,9 @@ def is_still_unreachable(attempt: Attempt, error: StepError) -> bool:
 
 
 def has_used_its_key(x: Execution, attempt: Attempt) -> bool:
-    """May an attempt that waits for its next try have been sent before? A migration redrives under the same key."""
+    """Return whether a waiting attempt's idempotency key may have been sent before. A migration redrives
+    with that key.
+    """
     return bool(attempt.failures or attempt.is_unsure or (attempt.generation and x.migrated is not None))
 
 

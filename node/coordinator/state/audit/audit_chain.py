@@ -1,6 +1,9 @@
-"""How records are linked: hash(n) = SHA-256(hash(n-1) + SHA-256(text of record n)); hash(0) is 32 zero bytes.
+"""The hash chain of the audit log.
 
-Two steps, so that the chain can be followed by somebody who sees only the inner hash of records that are not his.
+    hash(0) = 32 zero bytes
+    hash(n) = SHA-256(hash(n-1) + SHA-256(text of record n))
+
+Hashing twice lets a reader verify the chain from only the inner hashes of the records that they may not see.
 """
 
 from __future__ import annotations
@@ -19,24 +22,24 @@ START: Final = bytes(HASH_BYTES)
 
 
 def digest(text: bytes) -> bytes:
-    """What stands for a record whose text is withheld."""
+    """Return a record's inner hash, which replaces the record when its text is withheld."""
     return sha256(text).digest()
 
 
 def link(previous: bytes, record_digest: bytes) -> bytes:
-    """The hash of the chain up to this record."""
+    """Return the hash of the chain up to and including this record."""
     return sha256(previous + record_digest).digest()
 
 
 def extend_chain(hash: bytes, texts: Iterable[bytes]) -> bytes:
-    """The chain behind these records: `link`, without a call for each."""
+    """Return the chain hash after these records. This inlines `link` to save a call per record."""
     for text in texts:
         hash = sha256(hash + sha256(text).digest()).digest()
     return hash
 
 
 class AuditRow(Struct, array_like=True, frozen=True, gc=False):
-    """A record as it is kept: its text is what was hashed."""
+    """A stored audit record, with the exact text that was hashed."""
 
     number: int
     at: int
@@ -46,13 +49,13 @@ class AuditRow(Struct, array_like=True, frozen=True, gc=False):
 
 
 class AuditChain(Struct):
-    """Where the audit log stands. Part of the replicated state."""
+    """The head of the audit log. It is part of the replicated state."""
 
     number: int = 0  # of the last record
     hash: bytes = START
 
     def append(self, record: AuditRecord) -> AuditRow:
-        """The next record, with the number that it says."""
+        """Append a record, which already has its number, and return the row to store."""
         text = text_of(record)
         self.number = record.number
         self.hash = link(self.hash, digest(text))

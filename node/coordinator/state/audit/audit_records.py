@@ -1,10 +1,10 @@
-"""A record of the audit log, and its one canonical text.
+"""Audit log records and their canonical text.
 
-The text is JSON without spaces, fields in the order below, those with their default left out. It is what is hashed,
-kept and exported, byte for byte; nobody encodes a record a second time. So fields are only added at the end, with
-defaults: to older records they add nothing.
+The text is JSON without spaces. Fields appear in declaration order, and fields with their default value are omitted.
+These exact bytes are hashed, stored and exported; a record is never encoded again. Add new fields only at the end and
+with defaults, so that older records are unaffected.
 
-Values, inputs, secrets and error texts are never in a record: only names, ids and codes.
+A record contains only names, ids and codes, and never values, inputs, secrets or error messages.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from msgspec import Struct
 from node.caller import LoggedCaller
 
 TEXT_CHARS_MAX: Final = 200
-"""Of each text in a record: what a client sends in names and ids must not fill the log."""
+"""The maximum length of each string in a record, so that client-supplied names and ids cannot fill the log."""
 CLUSTER: Final = ""
-"""The tenant of what belongs to no tenant: nodes, queues, join tokens."""
+"""The tenant name for cluster-wide objects such as nodes, queues and join tokens."""
 DONE: Final = "done"
 REPEATED: Final = "repeated"
 INITIAL_SETTINGS: Final = "first start: "
@@ -28,10 +28,10 @@ INITIAL_SETTINGS: Final = "first start: "
 
 
 class AuditRecord(Struct, frozen=True, omit_defaults=True, rename={"address": "from"}, gc=False):
-    """One call, or `count` equal ones that were refused."""
+    """One API call, or `count` identical calls that were rejected."""
 
     number: int
-    """Its place in the log, from 1, without gaps."""
+    """The position in the log, starting at 1, without gaps."""
     at: int
     """Cluster time in milliseconds since 1970."""
     tenant: str
@@ -39,33 +39,33 @@ class AuditRecord(Struct, frozen=True, omit_defaults=True, rename={"address": "f
     """The caller's subject: `token:4f1c… (ci)`, `local:alice`, `node:ID`."""
     action: str
     target: str = ""
-    """The id or name of what it was done to."""
+    """The id or name of the affected object."""
     about: str = ""
-    """What else tells it from others: the workflow of a start, the name of a signal."""
+    """Additional detail, such as the workflow of a start or the name of a signal."""
     outcome: str = DONE
-    """Or `repeated` (it had been done before), or the code of the error that refused it."""
+    """`done`, `repeated` (the call had already taken effect), or the error code of a rejection."""
     how: str = ""
-    """How the caller was authenticated."""
+    """The authentication method."""
     role: str = ""
     address: str = ""
     request: str = ""
-    """The request id: in the answer, and in the log lines of the node."""
+    """The request id, which also appears in the response and in the node's log."""
     node: str = ""
-    """Who answered it, where it left no command."""
+    """The node that handled the call, if the call produced no command."""
     count: int = 1
     salt: str = ""
-    """Random: who may see only the hash of a record cannot find out what it says by trying."""
+    """A random value that prevents guessing a record's content from its hash."""
     receipt: str = ""
-    """Of an erasure: the signed document, whole."""
+    """The complete signed receipt of an erasure."""
 
 
 text_of: Final[Callable[[AuditRecord], bytes]] = msgspec.json.Encoder().encode
-"""The canonical text."""
+"""Encodes a record as its canonical text."""
 record_of: Final = msgspec.json.Decoder(AuditRecord).decode
 
 
 def clean(text: str) -> str:
-    """A text of a client as records have it: one printable line of bounded length."""
+    """Reduce a client-supplied string to one printable line of bounded length."""
     if len(text) <= TEXT_CHARS_MAX and text.isprintable():
         return text
     printable = "".join([char if char.isprintable() else "\ufffd" for char in text[:TEXT_CHARS_MAX]])
@@ -73,8 +73,10 @@ def clean(text: str) -> str:
 
 
 class ReportedCall(Struct, frozen=True, array_like=True, gc=False):
-    """A call without a command in the log, as the node that answered it tells the leader: it was refused, or did
-    something else than to change the state. `count`: equal ones."""
+    """An API call that produced no command, as reported to the leader by the node that handled it.
+
+    The call was either rejected or did not change the state. `count` is the number of identical calls.
+    """
 
     caller: LoggedCaller
     action: str

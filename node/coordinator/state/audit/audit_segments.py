@@ -1,4 +1,4 @@
-"""The audit log is cut into segments. The state knows of each what it has; the records are in files."""
+"""The replicated metadata of audit log segments. The records themselves are stored in files."""
 
 from __future__ import annotations
 
@@ -13,37 +13,40 @@ from node.coordinator.state.audit.audit_chain import START
 from node.coordinator.state.tables import PackedRows, Table
 
 SEGMENTS_MAX: Final = 200_000
-"""Some 60 MB: 22 years of hours, or 6 years at 1,000 records a second. Then the oldest is forgotten."""
+"""The maximum number of segments. Beyond it, the oldest is dropped.
+
+This is about 60 MB, and covers 22 years of hourly segments, or 6 years at 1,000 records a second.
+"""
 RECORDS_MAX: Final = 1_000_000
-"""Of one segment."""
+"""The maximum number of records in one segment."""
 
 
 class AuditSegment(Struct, array_like=True, frozen=True, gc=False):
-    """Records `first` to `last`. Of the cluster."""
+    """The metadata of audit records `first` to `last`. Segments are cluster-wide."""
 
     number: int
     first: int
     last: int
     since: int  # the time of the first record, in milliseconds
     until: int
-    previous: bytes  # the chain before the first record
+    previous: bytes  # the chain hash before the first record
     hash: bytes
-    root: bytes = START  # of its Merkle tree; zeros where the records were gone before they were cut
-    digest: bytes = b""  # of its index, which has those of all else: any copy is checked by it
-    size: int = 0  # of its files
-    stamped: int = 0  # the time of its own time stamp
-    archive: int = 0  # the number of one that has it
+    root: bytes = START  # Merkle root; zeros if the records were gone before the segment was finalized
+    digest: bytes = b""  # Digest of the segment's index, which holds all other digests. It verifies any copy.
+    size: int = 0  # total size of the files
+    stamped: int = 0  # time of the segment's own trusted timestamp
+    archive: int = 0  # number of an archive that contains the segment
     is_gone: bool = False
-    lost_at: int = 0  # when it was found gone before its time
+    lost_at: int = 0  # when it was found to be missing prematurely
 
     @property
     def name(self) -> str:
-        """Of its files, without their ends."""
+        """The base name of the segment's files, without an extension."""
         return f"{self.number:010d}-{self.hash.hex()[:16]}"
 
     @property
     def count(self) -> int:
-        """Of its records."""
+        """The number of records."""
         return self.last - self.first + 1
 
 
@@ -51,7 +54,7 @@ BEFORE_ALL: Final = AuditSegment(0, 1, 0, 0, 0, START, START)
 
 
 class AuditSegments(PackedRows[int, AuditSegment]):
-    """By number, without gaps."""
+    """The table of audit segments, keyed by consecutive numbers."""
 
     __slots__ = ("gone", "lost_at", "newest", "revision", "stamped", "unarchived")
 
@@ -62,20 +65,20 @@ class AuditSegments(PackedRows[int, AuditSegment]):
         self.revision = 0
         self.newest = BEFORE_ALL
         self.stamped = BEFORE_ALL
-        """The newest with a time stamp."""
+        """The newest segment that has a trusted timestamp."""
         self.unarchived: set[int] = set()
-        """Those that only voters have."""
+        """The segments that exist only on voters."""
         self.gone: set[int] = set()
         self.lost_at: dict[int, int] = {}
-        """Of those that are gone before their time."""
+        """The `lost_at` time of each segment that went missing prematurely."""
 
     @property
     def numbers(self) -> range:
-        """Oldest first."""
+        """The segment numbers, oldest first."""
         return range(self.newest.number - len(self) + 1, self.newest.number + 1)
 
     def put(self, segment: AuditSegment) -> None:
-        """The next one, or news of one that is there."""
+        """Add the next segment, or update an existing one."""
         self[segment.number] = segment
         self._index(segment)
         if len(self) > SEGMENTS_MAX:
@@ -86,7 +89,7 @@ class AuditSegments(PackedRows[int, AuditSegment]):
             self.lost_at.pop(oldest, None)
 
     def load(self, rows: Iterable[tuple[int, AuditSegment]]) -> None:
-        """See Rows."""
+        """Load the rows and rebuild the indexes."""
         super().load((number, self._index(segment)) for number, segment in rows)
 
     def _index(self, segment: AuditSegment) -> AuditSegment:
@@ -106,18 +109,18 @@ class AuditSegments(PackedRows[int, AuditSegment]):
         return segment
 
     def find_by_record(self, record: int) -> AuditSegment | None:
-        """The first that ends with this record or a later one. None: it is in the open segment."""
+        """Return the first segment that ends at or after this record, or None if the record is in the open segment."""
         return self._at_position(bisect_left(self.numbers, record, key=lambda number: self[number].last))
 
     def find_by_time(self, ms: float) -> AuditSegment | None:
-        """The first that ends at this time or later."""
+        """Return the first segment that ends at or after this time."""
         return self._at_position(bisect_left(self.numbers, ms, key=lambda number: self[number].until))
 
     def _at_position(self, position: int) -> AuditSegment | None:
         return self[self.numbers[position]] if position < len(self) else None
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that the segments form an unbroken chain."""
         before: AuditSegment | None = None
         for number in self.numbers:
             segment = self.get(number)
@@ -127,7 +130,7 @@ class AuditSegments(PackedRows[int, AuditSegment]):
 
 
 def follows(before: AuditSegment, segment: AuditSegment) -> bool:
-    """Does the chain go on in it?"""
+    """Return whether `segment` continues the chain directly after `before`."""
     expected = (before.number + 1, before.last + 1, before.hash)
     return (segment.number, segment.first, segment.previous) == expected and segment.count > 0
 

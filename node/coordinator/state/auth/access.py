@@ -1,7 +1,7 @@
-"""Who outside the cluster is let in, and how much each tenant may have: part of the replicated state.
+"""The replicated tables of API tokens and tenant quotas.
 
-API tokens (their hashes: the state lets nobody in) and the quotas of tenants. Nothing but the arguments decides. Act
-when full: what has expired makes room, then refuse.
+Only token hashes are stored, so reading the state gives nobody access. All methods are deterministic. When a table is
+full, expired tokens are removed first, and then new rows are rejected.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from node.coordinator.state.tables import Rows, Table
 
 
 class AccessLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
+    """Limits on API tokens and quotas. `apply` enforces them, so they are replicated as part of `Limits`."""
 
     api_tokens_max: int = 10_000
     """Maximum unexpired API tokens, 300 bytes each in every voter's memory. Further tokens are rejected."""
@@ -26,16 +26,16 @@ class AccessLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class Quota(Struct, array_like=True, frozen=True):
-    """What a tenant may have at once; None: what the settings say for every tenant."""
+    """The resources that a tenant may use at one time. None selects the configured default for all tenants."""
 
     executions_live_max: int | None = None
     tasks_queued_max: int | None = None
     state_bytes_max: int | None = None
-    payload_bytes_max: int | None = None  # None: as much as all together
+    payload_bytes_max: int | None = None  # None: only the cluster-wide limit applies
     # From feature level 14 on:
-    millicpu_max: int | None = None  # of what runs at once, as the next; None: no bound
+    millicpu_max: int | None = None  # this and the next limit running tasks; None: unlimited
     memory_bytes_max: int | None = None
-    share: float | None = None  # its weight among those who wait; None: 1
+    share: float | None = None  # weight in fair scheduling; None: 1
 
 
 NO_QUOTA: Final = Quota()
@@ -46,11 +46,11 @@ QUOTA_ADMISSION_FIELDS: Final = (
     "payload_bytes_max",
 )
 QUOTA_SCHEDULING_FIELDS: Final = ("millicpu_max", "memory_bytes_max", "share")
-"""The fields that say how much is taken in, and those that say how much of it runs."""
+"""The quota fields that limit how much work is admitted, and those that limit how much of it runs at once."""
 
 
 class AccessTables:
-    """Owner of both tables."""
+    """Holds the API tokens and the tenant quotas."""
 
     __slots__ = ("quota_changes", "quotas", "tokens")
 
@@ -60,7 +60,7 @@ class AccessTables:
         self.quota_changes = 0  # in this process; not replicated
 
     def create(self, token: ApiToken, now: float, limits: AccessLimits) -> ApiToken:
-        """Let somebody in from now on; the same token again changes nothing."""
+        """Store an API token. Storing the same token again changes nothing."""
         known = self.tokens.get(token.id)
         if known is not None:
             if known.hash != token.hash:
@@ -76,20 +76,20 @@ class AccessTables:
         return made
 
     def revoke(self, id: str) -> None:
-        """Let its holder in no more."""
+        """Delete an API token. Raises `Refusal` if it does not exist."""
         if id not in self.tokens:
             raise Refusal("not_found", f"there is no API token {id}")
         del self.tokens[id]
 
     def record_use(self, ids: list[str], now: float) -> None:
-        """These have let somebody in of late."""
+        """Record that these tokens were used recently."""
         for id in ids:
             token = self.tokens.get(id)
             if token is not None:
                 self.tokens[id] = replace(token, used_at=now)
 
     def set_quota(self, tenant: str, quota: Quota, limits: AccessLimits) -> None:
-        """Limits of one tenant; an empty quota: those of everybody."""
+        """Set a tenant's quota. An empty quota restores the defaults."""
         if quota == Quota():
             self.quotas.drop(tenant)
         elif tenant not in self.quotas and len(self.quotas) >= limits.quotas_max:
@@ -100,7 +100,7 @@ class AccessTables:
         self.quota_changes += 1
 
     def check_invariants(self) -> None:
-        """Raise AssertionError where the tables contradict themselves."""
+        """Raise `AssertionError` if the tables are inconsistent."""
         assert all(id == token.id for id, token in self.tokens.items())
         assert Quota() not in self.quotas.values(), "an empty quota is none"
 

@@ -1,7 +1,7 @@
-"""Tokens of the API: what a person or a program outside the cluster shows to be let in.
+"""API tokens, which authenticate people and programs outside the cluster.
 
-A token is an id, which lists show, and a secret of 256 random bits, of which the cluster keeps only the SHA-256: there
-is nothing to guess from it. Its text begins with `tna1-`, so that scanners for leaked secrets can know it.
+A token consists of a public id and a secret of 256 random bits. The cluster stores only the SHA-256 of the secret, from
+which the secret cannot be guessed. The token text starts with `tna1-`, so that secret scanners can recognize it.
 """
 
 from __future__ import annotations
@@ -18,43 +18,48 @@ PREFIX: Final = "tna1-"
 ALL_TENANTS: Final = "*"
 _TOKEN_PATTERN: Final = re.compile(r"tna1-([0-9a-f]{12})-([0-9a-f]{64})", re.ASCII)
 EXTERNAL_LOGIN_PREFIXES: Final = ("jwt:", "cert:")
-"""How logins begin that the cluster does not give itself."""
+"""The prefixes of logins that the cluster does not issue itself."""
 
 
 class ApiToken(Struct, frozen=True, array_like=True):
-    """What the cluster knows of a token. Times are cluster time."""
+    """The stored record of an API token. Times are cluster time."""
 
     id: str
     hash: bytes
     name: str
     tenant: str
-    """The one that it is for, or `ALL_TENANTS`."""
+    """The tenant that the token is valid for, or `ALL_TENANTS`."""
     role: str
     created_at: float
     expires_at: float
     created_by: str = ""
     requests_per_s_max: float = 0.0
-    """On each node; 0: no limit of its own."""
+    """The rate limit per node. 0 means that the token has no limit of its own."""
     used_at: float = 0.0
-    """When it was last seen, to the minute; 0: never."""
+    """The time of the last use, to the minute. 0 means never."""
     above_until: float = 0.0
-    """So long no rule binds its holder, only the role: whoever reads a voter's disk has made it, to mend the rules."""
+    """The time until which the token bypasses access policies and is limited only by its role.
+
+    Someone who can read a voter's disk creates such a token to repair the policies.
+    """
     made_through: str = ""
-    """`maker` of the token by which it was made."""
+    """The `external_creator` of the token that was used to create this one."""
     documents_only: bool = False
-    """Its holder may run the tenant's trusted documents of GraphQL, and ask nothing else. From feature level 12 on."""
+    """Restricts the token to the tenant's trusted GraphQL documents. From feature level 12 on."""
     suspended: bool = False
     """The token is rejected until an admin confirms it, after a restore or recovery. From feature level 20 on."""
 
     @property
     def external_creator(self) -> str:
-        """The login from outside the cluster that has made it, by itself or through other tokens: whoever shows it may
-        be that person. "": none has."""
+        """The external login that created this token, directly or through other tokens, or "" if there is none.
+
+        Anyone who presents the token may be that person.
+        """
         return self.created_by if self.created_by.startswith(EXTERNAL_LOGIN_PREFIXES) else self.made_through
 
 
 class NewTokenSecret(NamedTuple):
-    """A token that nobody has yet. `text` is shown once."""
+    """A newly generated token. `text` is shown only once."""
 
     id: str
     hash: bytes
@@ -62,19 +67,19 @@ class NewTokenSecret(NamedTuple):
 
 
 def new_secret() -> NewTokenSecret:
-    """From the system's randomness."""
+    """Generate a token from the system's secure random source."""
     id, secret = secrets.token_hex(6), secrets.token_hex(32)
     return NewTokenSecret(id, _hash(secret), f"{PREFIX}{id}-{secret}")
 
 
 def parse(text: str) -> tuple[str, str] | None:
-    """(id, secret); None for what is no token."""
+    """Split a token into (id, secret). Return None if the text is not a token."""
     found = _TOKEN_PATTERN.fullmatch(text)
     return (found[1], found[2]) if found else None
 
 
 def matches(token: ApiToken, secret: str) -> bool:
-    """In constant time."""
+    """Return whether the secret belongs to the token, comparing in constant time."""
     return hmac.compare_digest(token.hash, _hash(secret))
 
 

@@ -1,7 +1,7 @@
-"""Calls that wait until others have agreed: part of the replicated state.
+"""Change requests: API calls that wait for four-eyes approval. They are part of the replicated state.
 
-A request keeps the call as it came. When enough have agreed it is carried out, by whichever node comes to it: each
-command that it leads to stands behind a `CarryOut` in the same entry of the log, which lets only one node through.
+A change request stores the original call. Once it has enough approvals, any node may execute it. Each resulting command
+follows a `ClaimChangeRequest` in the same log entry, which lets only one node's commands through.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from node.coordinator.state.tables import Rows, Table
 
 WAITING, AGREED, DONE, EXPIRED = "waiting", "agreed", "done", "expired"
 DUE_S: Final = 86_400.0
-"""After what was urgent its agreement is due within so long."""
+"""The time within which an urgent call must be approved after the fact."""
 FINAL_STATUSES: Final = (DONE, "refused", "withdrawn", EXPIRED, "void")
 
 
 class RequestLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
+    """Limits on change requests. `apply` enforces them, so they are replicated as part of `Limits`."""
 
     waiting_max: int = 1_000
     """Maximum pending change requests per tenant. Further change requests are rejected."""
@@ -35,7 +35,7 @@ class RequestLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class RequiredApproval(Struct, array_like=True, frozen=True):
-    """A rule that asks for an agreement: so many of a group, or of `role:admin`."""
+    """A policy rule's demand for `needed` approvals from a group, or from `role:admin`."""
 
     rule: str
     needed: int
@@ -43,69 +43,75 @@ class RequiredApproval(Struct, array_like=True, frozen=True):
 
 
 class ChangeApproval(Struct, array_like=True, frozen=True):
-    """Somebody has. `rules`: those that it counts for."""
+    """One person's approval of a change request. `rules` are the policy rules that it counts for."""
 
     by: str
-    names: tuple[str, ...]  # by all of which the same person is known
+    names: tuple[str, ...]  # all names that identify this person
     rules: tuple[str, ...]
     at: float
     comment: str = ""
-    is_inside: bool = False  # by a login that the cluster gives itself
-    makes_tokens: bool = False  # and so may have made such a login
-    of_cluster: bool = False  # an admin of all tenants, who may give roles for the cluster
-    login: Caller | None = None  # with role and groups, as far as they are known: these are looked at again
+    is_inside: bool = False  # the login was issued by the cluster
+    makes_tokens: bool = False  # can create tokens, and so may control such a login
+    of_cluster: bool = False  # an admin of all tenants, who can grant cluster-wide roles
+    login: Caller | None = None  # with the known role and groups, which are checked again later
 
     def may_be_same_person(self, other: ChangeApproval) -> bool:
-        """Could both be one person?"""
+        """Return whether both approvals could come from the same person."""
         if not set(self.names).isdisjoint(other.names):
             return True
         return (self.makes_tokens and other.is_inside) or (other.makes_tokens and self.is_inside)
 
 
 class ChangeRequest(Struct, array_like=True, frozen=True):
-    """A call that waits, or waited. Belongs to its tenant; one that concerns the cluster to the tenant of who asked."""
+    """An API call that waits, or has waited, for approval.
+
+    It belongs to its tenant. A call that concerns the whole cluster belongs to the requester's tenant.
+    """
 
     operation: str
-    target: str  # path and query, as they came
+    target: str  # the original path and query
     content_type: str
-    body: bytes  # encoded, perhaps sealed
-    caller: Caller  # with groups: rights are looked at again
+    body: bytes  # encoded, possibly encrypted
+    caller: Caller  # includes groups, because permissions are checked again
     thing: str
-    version: str  # of that thing then: if it is another one when all have agreed, they have agreed to something else
+    version: str  # The version of `thing` when requested. The approvals are invalid if it has changed.
     asked: tuple[RequiredApproval, ...]
-    key: str  # of its repetitions
+    key: str  # identifies repetitions of the call
     at: float
     until: float
     status: str = WAITING
     agreed: tuple[ChangeApproval, ...] = ()
     outcome: str = ""
     ended_at: float = 0.0
-    urgent: str = ""  # why it is carried out before all have agreed; that is still due
-    carrier: str = ""  # whose commands pass, as `Caller` has it
-    headers: tuple[tuple[str, str], ...] = ()  # where `body` does not have them
-    agreed_at: float = 0.0  # since then it may be carried out
-    row: tuple[str, str] | None = None  # (table, name) of what it changes, both "" without one: versions.py
+    urgent: str = ""  # why it is executed before approval, which is still required
+    carrier: str = ""  # the executor whose commands are accepted, as named in `Caller`
+    headers: tuple[tuple[str, str], ...] = ()  # unless `body` contains them
+    agreed_at: float = 0.0  # from when it may be executed
+    # (table, name) of the changed row, or two empty strings; see target_versions.py
+    row: tuple[str, str] | None = None
     is_sent_again: bool = (
-        False  # by whoever asked, and not carried out for them: a secret is in it, or its answer
+        False  # the requester must resend the call, because it or its response contains a secret
     )
-    answer: bytes = b""  # what the call has answered, for whoever asked: encoded, perhaps sealed
-    urgent_until: float = 0.0  # so long more of its kind may go, from when it is carried out
-    encrypted_body: bytes = msgspec.field(
-        default=b"", name="sealed"
-    )  # `body` as it came, where that has masks: under a row of keys of the request's own
+    answer: bytes = b""  # the response for the requester; encoded, possibly encrypted
+    urgent_until: float = 0.0  # similar calls are allowed from its execution until this time
+    # The original body if `body` is masked, encrypted with the request's own key row.
+    encrypted_body: bytes = msgspec.field(default=b"", name="sealed")
 
     @property
     def is_open(self) -> bool:
-        """It waits for people, or for being carried out."""
+        """Whether the request still waits for approval or execution."""
         return self.status not in FINAL_STATUSES
 
     def is_over(self, now: float) -> bool:
-        """It has ended, or has waited for too long."""
+        """Return whether the request has ended or expired."""
         return not self.is_open or (self.status == WAITING and not self.urgent and self.until <= now)
 
     def is_same(self, other: ChangeRequest) -> bool:
-        """Is that call this one again? What came to nothing may be asked for anew, and so may what is sent again once
-        it has had its effect."""
+        """Return whether `other` is a repetition of this request.
+
+        A request that ended without a result may be made again. So may a call that has to be resent, once it has taken
+        effect.
+        """
         if (self.key, self.caller.subject) != (other.key, other.caller.subject):
             return False
         if self.is_sent_again:
@@ -114,11 +120,11 @@ class ChangeRequest(Struct, array_like=True, frozen=True):
 
     @property
     def was_executed(self) -> bool:
-        """What was urgent waits on after that."""
+        """Whether the call was executed. An urgent call still waits for approval afterwards."""
         return self.status == DONE or (bool(self.urgent) and self.status != AGREED)
 
     def missing(self) -> tuple[RequiredApproval, ...]:
-        """What is still asked for: how many more."""
+        """Return the unmet requirements, each with the number of approvals that it still needs."""
         left = []
         for required in self.asked:
             count = sum(required.rule in approval.rules for approval in self.agreed)
@@ -128,11 +134,11 @@ class ChangeRequest(Struct, array_like=True, frozen=True):
 
 
 RequestKey = tuple[str, int]
-"""(tenant, number): people see rq-17."""
+"""(tenant, number). Users see the number as `rq-17`."""
 
 
 class ChangeRequests(Rows[RequestKey, ChangeRequest]):
-    """Of all tenants, each with its own numbers."""
+    """The change requests of all tenants, numbered per tenant."""
 
     __slots__ = ("_newest",)
 
@@ -141,13 +147,16 @@ class ChangeRequests(Rows[RequestKey, ChangeRequest]):
         self._newest: dict[str, int] = {}
 
     def load(self, rows: object) -> None:
-        """See Rows."""
+        """Load the rows and find each tenant's highest number."""
         super().load(rows)  # type: ignore[arg-type]
         for tenant, number in self:
             self._newest[tenant] = max(number, self._newest.get(tenant, 0))
 
     def add(self, tenant: str, request: ChangeRequest, limits: RequestLimits) -> int:
-        """Its number; that of the same call, if it was kept already. Those whose time is over make room."""
+        """Store a request and return its number, or the existing number if it is a repetition.
+
+        Overdue requests are expired first, so they do not count against the limits.
+        """
         numbers = sorted(number for owner, number in self if owner == tenant)
         waiting, ended, size = 0, list[int](), 0
         for number in numbers:
@@ -159,9 +168,7 @@ class ChangeRequests(Rows[RequestKey, ChangeRequest]):
                 return number
             if known.is_open:
                 waiting, size = waiting + 1, size + len(known.body) + len(known.encrypted_body)
-            elif (
-                not known.encrypted_body
-            ):  # else nothing would lead to its row of keys, which has to go first
+            elif not known.encrypted_body:  # its key row must be erased first, or that would be orphaned
                 ended.append(number)
         if waiting >= limits.waiting_max:
             text = f"{waiting} calls wait for an agreement (limit {limits.waiting_max})"
@@ -176,7 +183,7 @@ class ChangeRequests(Rows[RequestKey, ChangeRequest]):
         return number
 
     def logins_of(self, subject: str) -> list[tuple[RequestKey, Caller]]:
-        """Where somebody has asked for a call that is open, or agreed to one, and as whom."""
+        """Return the open requests that a subject has made or approved, each with the login that was used."""
         return [
             (key, login)
             for key, request in self.items()
@@ -186,7 +193,7 @@ class ChangeRequests(Rows[RequestKey, ChangeRequest]):
         ]
 
     def require_status(self, tenant: str, number: int, *statuses: str) -> ChangeRequest:
-        """Raises Refusal for one that is in another."""
+        """Return the request. Raises `Refusal` if it is missing or has none of these statuses."""
         request = self.get((tenant, number))
         if request is None:
             raise Refusal("not_found", f"there is no request rq-{number}")
@@ -195,7 +202,7 @@ class ChangeRequests(Rows[RequestKey, ChangeRequest]):
         return request
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that no request has a number above its tenant's highest."""
         assert all(number <= self._newest[tenant] for tenant, number in self)
 
 

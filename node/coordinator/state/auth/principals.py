@@ -1,7 +1,7 @@
 """The last known role and groups of users who log in through SSO or with a client certificate.
 
 The cluster cannot ask an issuer about a user who is not making a request. It needs this table to authorize the starts
-that happen later on that user's behalf (leader/deferred_starts.py).
+that happen later on that user's behalf (node/coordinator/leader/admission/deferred_starts.py).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Rules of access, and roles that are given for a time: part of the replicated state. What they mean: node/rights."""
+"""The replicated access policies and temporary grants. They are evaluated in node/authorization."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 
 ALL: Final = "*"
-"""In the place of a tenant: of all of them."""
+"""The tenant name that stands for all tenants."""
 
 
 class RightsLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
+    """Limits on temporary grants. `apply` enforces them, so they are replicated as part of `Limits`."""
 
     grants_max: int = 10_000
     """Maximum temporary role grants per tenant, 300 bytes each in every voter's memory. Further grants are rejected."""
 
 
 class PolicyText(Struct, array_like=True, frozen=True):
-    """The rules of a tenant, as they were written. Belongs to the tenant; those of `*` to the cluster."""
+    """The source text of a tenant's access policy. The policy of `*` belongs to the cluster."""
 
     text: str
     revision: int
@@ -33,22 +33,19 @@ class PolicyText(Struct, array_like=True, frozen=True):
 
 
 class TemporaryGrant(Struct, array_like=True, frozen=True):
-    """A role for a time. Belongs to its tenant; those of `*` to the cluster."""
+    """A role that is granted temporarily in a tenant. Grants for `*` belong to the cluster."""
 
-    who: str  # as approvers are named: `ann`, `jwt:ann`, `token:4f1c…`, `group:finance`
+    who: str  # named like an approver: `ann`, `jwt:ann`, `token:4f1c…`, `group:finance`
     role: str
     until: float  # cluster time
     reason: str
     made_at: float
     made_by: str
-    workflows: tuple[str, ...] = ()  # only for these; (): for all that the tenant has
-    rules: tuple[
-        str, ...
-    ] = ()  # that ask for an agreement, and let this one go before it: then it gives no role
-    everywhere: bool = (
-        False  # an admin of the cluster has given it: it counts for what belongs to no tenant, too
-    )
-    used_at: float = 0.0  # when whoever has it has last called something, to the minute; 0: never
+    workflows: tuple[str, ...] = ()  # only for these workflows; empty: the whole tenant
+    # four-eyes rules under which the holder may act before approval; if set, no role is granted
+    rules: tuple[str, ...] = ()
+    everywhere: bool = False  # granted by a cluster admin, so it also covers cluster-wide objects
+    used_at: float = 0.0  # the holder's last call, to the minute; 0: never
     suspended: bool = False  # without effect until an admin confirms it; from feature level 20 on
 
 
@@ -66,12 +63,12 @@ class RbacTables:
         self.grants: Rows[GrantKey, TemporaryGrant] = Rows()
         self.principals = Principals()
         self.changes = 0
-        """Grows when anything here changes: what was decided before is decided anew. Each replica counts its own."""
+        """A local counter that increases with every change, and so invalidates cached authorization decisions."""
         self.text_changes = 0
-        """The same of the rules alone."""
+        """A local counter of changes to the policy texts only."""
 
     def texts_for(self, tenant: str) -> tuple[str, ...]:
-        """The rules of all tenants, then its own."""
+        """Return the policy for all tenants, followed by the tenant's own."""
         texts = self.texts
         return (
             tuple([texts[each].text for each in dict.fromkeys((ALL, tenant)) if each in texts])
@@ -80,14 +77,14 @@ class RbacTables:
         )
 
     def put_rules(self, tenant: str, text: str, revision: int, now: float, by: str) -> PolicyText:
-        """Instead of those before, which had this revision; an empty text takes them away."""
+        """Replace a tenant's policy if its current revision is `revision`. An empty text deletes the policy."""
         known = self.texts.get(tenant)
         if revision != (known.revision if known is not None else 0):
             raise Refusal("conflict", "the rules were changed meanwhile: look at them, and put yours again")
         self.changes += 1
         self.text_changes += 1
         for key in [key for key, grant in self.grants.items() if grant.rules and tenant in (key[0], ALL)]:
-            del self.grants[key]  # it opens rules by their names, which others may have from now on
+            del self.grants[key]  # it refers to rules by name, and the names may now mean other rules
         written = PolicyText(text, revision + 1, now, by)
         if text:
             self.texts[tenant] = written
@@ -98,7 +95,7 @@ class RbacTables:
     def grant(
         self, tenant: str, id: str, grant: TemporaryGrant, now: float, limits: RightsLimits
     ) -> TemporaryGrant:
-        """The same again changes nothing. When the table is full, what is over makes room."""
+        """Store a grant. This is idempotent. If the tenant is at its limit, expired grants are removed first."""
         known = self.grants.get((tenant, id))
         if known is not None:
             return known
@@ -116,20 +113,20 @@ class RbacTables:
         return grant
 
     def revoke_grant(self, tenant: str, id: str) -> None:
-        """The role of this grant is over."""
+        """Delete a grant. Raises `Refusal` if it does not exist."""
         if (tenant, id) not in self.grants:
             raise Refusal("not_found", f"there is no grant {id}")
         self.changes += 1
         del self.grants[tenant, id]
 
     def record_use(self, keys: Iterable[GrantKey], now: float) -> None:
-        """Nothing is decided otherwise by that."""
+        """Record that these grants were used. This does not affect authorization decisions."""
         for key in keys:
             if key in self.grants:
                 self.grants[key] = replace(self.grants[key], used_at=now)
 
     def check_invariants(self) -> None:
-        """Raise AssertionError where the tables contradict themselves."""
+        """Raise `AssertionError` if the tables are inconsistent."""
         assert all(row.text for row in self.texts.values()), "no rules are no row"
 
 

@@ -1,8 +1,10 @@
-"""What a call that waits is about, as a text that changes when that does. Pure; `apply` asks it, too.
+"""Computes a version string for the target of a change request. This module is pure, and `apply` uses it.
 
-Whoever agrees has seen things as they were. What goes on by itself is no change: an execution that runs, a breaker that
-opens, a member that comes and goes. Replicas of two releases have to find the same text, so it is made of named fields,
-and never of a whole row, which may grow.
+An approval is valid only for the target as the approver saw it. Automatic changes do not count, such as an execution
+making progress, a breaker opening, or a member going down.
+
+Replicas of different releases must compute the same string. So it is built from named fields and never from a whole
+row, which may gain fields.
 """
 
 from __future__ import annotations
@@ -27,11 +29,11 @@ EXECUTIONS: Final = "executions"
 RULES: Final = "rules"
 CLUSTER_RULES: Final = "cluster_rules"
 _EXECUTION_TABLES: Final = frozenset({EXECUTIONS, "dead_letters"})
-"""They keep the definition that they began with, whatever becomes of their workflow."""
+"""Tables whose rows keep their original definition, so that changes to the workflow do not affect them."""
 
 
 def version_of(state: State, tenant: str, request: ChangeRequest) -> str:
-    """Of the row that it changes, and of the workflow that it is done to."""
+    """Return the current version of the row that a request changes, and of the workflow that it concerns."""
     table, name = request.row or _ROWS_BY_OPERATION.get(request.operation, ("", ""))
     kind, _, workflow_id = request.thing.partition(" ")
     parts = []
@@ -53,14 +55,14 @@ def version_of(state: State, tenant: str, request: ChangeRequest) -> str:
 
 
 def void_reason(state: State, tenant: str, request: ChangeRequest) -> str:
-    """Why it is void; "": it is not."""
+    """Return why the request is void if its target has changed, or "" if it has not."""
     if version_of(state, tenant, request) == request.version:
         return ""
     return f"{request.thing} ({request.target}) has changed since this was asked for: ask for it again"
 
 
 def moves_since(workflow: StoredWorkflow, request: ChangeRequest) -> list[LabelHistoryEntry]:
-    """Of its labels, since this was asked for; none where the first of them is forgotten."""
+    """Return the workflow's label moves since the request was made, or none if the first is no longer retained."""
     number = "".join(request.version.split()[2:3])
     seen = int(number) if number.isdecimal() else 0
     if workflow.moves and workflow.moves[0].number > seen + 1:
@@ -69,18 +71,18 @@ def moves_since(workflow: StoredWorkflow, request: ChangeRequest) -> list[LabelH
 
 
 def _workflow(workflow: StoredWorkflow) -> str:
-    """Its newest version, and the last move of a label."""
+    """Return a string that identifies the newest version and the last label move."""
     newest, last = workflow.versions[-1], [str(each.number) for each in _moves(workflow)[-1:]]
     return " ".join([str(newest.version), newest.plan.hex(), *last])
 
 
 def _moves(workflow: StoredWorkflow) -> list[LabelHistoryEntry]:
-    """A release that grows or completes by itself makes none."""
+    """Return the label moves, except those of a release that advanced or completed automatically."""
     return [each for each in workflow.moves if each.mover.by or each.action not in ("grow", "complete")]
 
 
 def _execution(state: State, tenant: str, id: str) -> object:
-    """What operators have done to it, while it lives."""
+    """Return the operator actions on a live execution."""
     x = state.executions.get(id)
     return (_since(x.paused), x.operations) if x is not None else None
 
@@ -96,7 +98,7 @@ def _connection(state: State, tenant: str, name: str) -> object:
 
 
 def _packages(state: State, tenant: str, name: str) -> object:
-    """All versions of the name: without one of them it may come to mean another."""
+    """Return all versions of a package, because removing one can change which version its name refers to."""
     begin = re.sub(r"[-_.]+", "-", name.partition("==")[0]).lower() + "=="
     return sorted((pin, row.revision) for pin, row in state.packages.items() if pin.startswith(begin))
 
@@ -112,7 +114,7 @@ def _classification(state: State, tenant: str, workflow: str) -> object:
 
 
 def _members(state: State, tenant: str, name: str) -> object:
-    """One may be called by the beginning of its id, or by an address."""
+    """Return the drain and pause state of the members that match an id prefix or an address."""
     members = state.membership.members
     named = (
         id for id, row in members.items() if id.startswith(name) or name in (row.address, row.api_address)
@@ -121,14 +123,17 @@ def _members(state: State, tenant: str, name: str) -> object:
 
 
 def _region(state: State, tenant: str, name: str) -> object:
-    """Its drain, and the last drill if that is its own. None without both, as a release that has no regions finds."""
+    """Return the region's drain, and the last drill if it was of this region.
+
+    Without either, return None, which is what a release without regions computes.
+    """
     drained, drill = state.regions.drained.get(name), state.regions.last_drill
     found = drained and drained.since, drill.number if drill is not None and drill.region == name else None
     return None if found == (None, None) else found
 
 
 def _feature_row(state: State, tenant: str, table: str, name: str) -> object:
-    """A row has a revision, or it changes by itself, and people only pause it."""
+    """Return a feature row's revision. A row without one changes automatically, so only its pause counts."""
     row = state.more[table].get((tenant, name)) if table in state.more else None
     if row is None:
         return None
@@ -155,13 +160,15 @@ def _legal_hold(state: State, tenant: str, name: str) -> object:
 
 
 def _streams(state: State, tenant: str, name: str) -> object:
-    """The cluster's and the tenant's of this name; how far they have come is no change."""
+    """Return the settings revisions of the cluster's and the tenant's audit stream with this name, ignoring
+    progress.
+    """
     rows = [state.more["audit_streams"].get((owner, name)) for owner in ("", tenant)]
     return [row and (row.revision, row.changed_at, row.is_paused) for row in rows]
 
 
 def _catalogues(state: State, tenant: str, name: str) -> object:
-    """The cluster's and the tenant's of this name; a newer state is no change."""
+    """Return the revisions of the cluster's and the tenant's catalogue with this name, ignoring content updates."""
     rows = [state.more["catalogues"].get((owner, name)) for owner in ("", tenant)]
     return [row and row.revision for row in rows]
 
@@ -172,7 +179,7 @@ def _since(paused: PauseInfo | None) -> float | None:
 
 _VERSION_READERS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     EXECUTIONS: _execution,
-    "dead_letters": lambda state, tenant, id: None,  # one is never changed: the next failure is another one
+    "dead_letters": lambda state, tenant, id: None,  # immutable: the next failure is a new dead letter
     "secrets": _secret,
     "connections": _connection,
     "packages": _packages,
@@ -187,8 +194,8 @@ _VERSION_READERS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "data_holds": _legal_hold,
     "audit_streams": _streams,
     "catalogues": _catalogues,
-    "erasures": lambda state, tenant, id: None,  # one that has begun refuses by itself
+    "erasures": lambda state, tenant, id: None,  # the command itself refuses a started erasure
 }
-"""Beside the tables of features, whose rows stand under (tenant, name)."""
+"""The version function of each table. Other tables belong to features, and are keyed by (tenant, name)."""
 _ROWS_BY_OPERATION: Final = {"putRules": (RULES, ""), "putClusterRules": (CLUSTER_RULES, "")}
-"""For calls that were kept without their row."""
+"""The target rows of change requests that were stored without a `row`."""

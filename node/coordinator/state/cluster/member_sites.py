@@ -1,4 +1,7 @@
-"""Where a member may stand: it keeps its region, a witness stays one, and there are `regions_max` regions. Pure."""
+"""Validates a member's site. This module is pure.
+
+A member cannot change its region, a witness stays a witness, and there are at most `regions_max` regions.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ SITE_REFUSED: Final = "member_site"
 
 
 def check_member_site(members: Mapping[str, ClusterMember], member: ClusterMember) -> None:
-    """Of one that joins or reports. Raises Refusal."""
+    """Raise `Refusal` if the site of a joining or reporting member is not allowed."""
     try:
         check_site(member.labels, role=member.role, slots=member.slots)
     except ValueError as error:
@@ -22,7 +25,8 @@ def check_member_site(members: Mapping[str, ClusterMember], member: ClusterMembe
     site, known = site_of(member.labels), members.get(member.id)
     if known is not None:
         before = site_of(known.labels)
-        if len(members) == 1 and not site.is_witness:  # recovered from a witness's log: somebody has to lead
+        # A cluster that was recovered from a witness's log needs a leader.
+        if len(members) == 1 and not site.is_witness:
             before = before._replace(is_witness=False)
         if why := describe_site_conflict(f"node {member.id}", before, site):
             raise Refusal(SITE_REFUSED, why)

@@ -1,10 +1,12 @@
-"""Who belongs to the cluster: members, join tokens, ids that were removed, what they trust; named HTTP clients beside.
+"""Replicated cluster membership: members, join tokens, removed ids and trust, plus registered HTTP clients.
 
-Part of the replicated state: nothing but the arguments decides. A token is kept as the SHA-256 of its secret, so the
-state does not let anybody in. A removed id is remembered: it never becomes a member again. Act when full: refuse;
-of removed ids the oldest is forgotten, which then is refused for want of a token instead.
+All methods are deterministic. Only the SHA-256 of a token's secret is stored, so reading the state gives nobody access.
+A removed id can never become a member again.
 
-Whether a member lives (`up`) is what the leader has recorded; gossip and the links know it sooner.
+A full table rejects new rows. The exception is the table of removed ids, which drops its oldest; that node is then
+rejected because it has no token.
+
+`ClusterMember.up` is what the leader has recorded. Gossip and peer connections detect changes sooner.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ TokenRole = Literal["voter", "worker", "any"]
 
 
 class MembersLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
+    """Limits on membership. `apply` enforces them, so they are replicated as part of `Limits`."""
 
     members_max: int = 2_000
     """Maximum nodes in the cluster, including those that are down; further joins are rejected. Stays within what gossip
@@ -50,16 +52,19 @@ class MembersLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class PauseInfo(Struct, array_like=True, frozen=True):
-    """Since when nothing is handed out, and whose wish that is."""
+    """Records when dispatching was paused, by whom, and why."""
 
     since: float
     by: str = ""
     reason: str = ""
-    claimed_by: str = ""  # who else they said to be
+    claimed_by: str = ""  # an unverified name that the operator gave
 
 
 class ClusterMember(Struct, array_like=True, frozen=True):
-    """One node of the cluster. `up`: it reported to a leader, and was not lost since. Times are cluster time."""
+    """One node of the cluster. Times are cluster time.
+
+    `up` means that the node has reported to a leader and has not been lost since.
+    """
 
     id: str
     address: str  # host:port of the cluster port
@@ -74,19 +79,19 @@ class ClusterMember(Struct, array_like=True, frozen=True):
     draining: bool = False
     key: bytes = b""  # fingerprint of the public key that it was admitted with; b"": the founder
     token: bytes = b""  # hash of the token that let it in
-    level: int = 1  # the highest feature level that it speaks (levels.py)
-    paused: PauseInfo | None = None  # it gets no new work, and stays
+    level: int = 1  # the highest feature level that it supports
+    paused: PauseInfo | None = None  # gets no new work, but remains a member
     offer: ResourceOffer | None = None  # for steps with `resources`; from feature level 14 on
-    gone_by: float | None = None  # it drains, and will be taken away then; from feature level 14 on
+    gone_by: float | None = None  # when the draining node will be shut down; from feature level 14 on
 
 
 def token_id(hash: bytes) -> str:
-    """What people call a join token by; says nothing about the secret."""
+    """Return the public id of a join token, which reveals nothing about the secret."""
     return hash[:8].hex()
 
 
 class StoredJoinToken(Struct, array_like=True, frozen=True):
-    """Lets `uses_left` more nodes in until `expires_at` (cluster time)."""
+    """A join token that admits `uses_left` more nodes until `expires_at` (cluster time)."""
 
     hash: bytes  # SHA-256 of the secret
     role: TokenRole
@@ -97,12 +102,12 @@ class StoredJoinToken(Struct, array_like=True, frozen=True):
 
     @property
     def id(self) -> str:
-        """See `token_id`."""
+        """The token's public id."""
         return token_id(self.hash)
 
 
 def secret_hash(secret: bytes) -> bytes:
-    """What the state knows of a token's secret."""
+    """Return the hash under which a token's secret is stored."""
     return hashlib.sha256(secret).digest()
 
 
@@ -110,7 +115,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class MembershipTables:
-    """Owner of the tables. `revision` grows with each change."""
+    """Holds the membership tables. `revision` increases when members or trust change."""
 
     __slots__ = ("client_bytes", "clients", "members", "removed", "revision", "tokens", "trust")
 
@@ -121,12 +126,15 @@ class MembershipTables:
         self.clients: Rows[str, bytes] = Rows()  # named HTTP clients: name -> spec, opaque here
         self.client_bytes = 0
         self.trust = Trust()
-        self.revision = 0  # of members and removed ids, in this process; not replicated
+        self.revision = 0  # local to this process; not replicated
 
     # ---- tokens --------------------------------------------------------------------------------------------
 
     def create_token(self, token: StoredJoinToken, limits: MembersLimits) -> StoredJoinToken:
-        """Remember a token; the same one again is answered with what is known. Those of no use make room."""
+        """Store a join token, or return the stored one if it exists.
+
+        If the table is full, expired and used-up tokens are removed first.
+        """
         known = self.tokens.get(token.hash)
         if known is not None:
             return known
@@ -142,7 +150,7 @@ class MembershipTables:
         return token
 
     def revoke_token(self, hash: bytes) -> None:
-        """Nobody joins with it any more; who has joined stays."""
+        """Delete a join token. Nodes that joined with it remain members."""
         if hash not in self.tokens:
             raise Refusal("not_found", "no such join token is known")
         del self.tokens[hash]
@@ -156,8 +164,11 @@ class MembershipTables:
     def admit(
         self, token_hash: bytes, member: ClusterMember, now: float, limits: MembersLimits
     ) -> ClusterMember:
-        """Let a node in, by one use of a token. The same node with the same key and token asks again for free: it may
-        have died before it stored the answer."""
+        """Admit a node, consuming one use of the token.
+
+        A repeated request with the same id, key and token consumes none, because the node may have crashed before it
+        stored the response.
+        """
         self.check_token(token_hash, member, now)
         known = self.members.get(member.id)
         if known is not None:
@@ -172,7 +183,7 @@ class MembershipTables:
         return joined
 
     def check_token(self, token_hash: bytes, member: ClusterMember, now: float) -> None:
-        """Refuses whom this token does not let in."""
+        """Raise `Refusal` unless the token admits this node."""
         if member.id in self.removed:
             text = f"node {member.id} was removed from this cluster; join with an empty data directory"
             raise Refusal("member_removed", text)
@@ -201,7 +212,7 @@ class MembershipTables:
             raise Refusal("token_role", text)
 
     def mark_up(self, member: ClusterMember, now: float, limits: MembersLimits) -> ClusterMember:
-        """A member reports, with what it offers now. With no members at all it is the founder."""
+        """Mark a member as up and store its report. In an empty cluster, the node becomes the founder."""
         known = self.members.get(member.id)
         if known is not None:
             if (known.role, member.role) == ("worker", "voter"):
@@ -216,31 +227,34 @@ class MembershipTables:
         return self._put_member(None, founder, limits)
 
     def mark_down(self, id: str) -> ClusterMember:
-        """It was lost, or has ended."""
+        """Mark a member as down because it was lost or has stopped."""
         known = self._require_member(id)
         return self._set(known, replace(known, up=False))
 
     def drain(self, id: str, *, on: bool) -> ClusterMember:
-        """It gets no new work, or again."""
+        """Start or stop draining a member. A draining member gets no new work."""
         known = self._require_member(id)
         return self._set(known, replace(known, draining=on, gone_by=known.gone_by if on else None))
 
     def drain_by(self, id: str, gone_by: float, now: float) -> ClusterMember:
-        """It drains, and will be gone then. An earlier time that is still to come holds: notices are repeated."""
+        """Drain a member that will be shut down at `gone_by`.
+
+        An earlier deadline that is still in the future wins, because termination notices are repeated.
+        """
         known = self._require_member(id)
         if known.gone_by is not None and known.gone_by > now:
             gone_by = min(gone_by, known.gone_by)
         return self._set(known, replace(known, draining=True, gone_by=gone_by))
 
     def pause(self, id: str, paused: PauseInfo | None) -> ClusterMember:
-        """It gets no new work, and stays; None: it does again. Paused twice is paused since the first time."""
+        """Pause dispatching to a member, or resume it with None. Pausing again keeps the first pause."""
         known = self._require_member(id)
         if paused is not None and known.paused is not None:
             return known
         return self._set(known, replace(known, paused=paused))
 
     def remove(self, id: str, now: float, limits: MembersLimits, *, revoked: bool = False) -> None:
-        """Forget it for ever; removing it again changes nothing. `revoked`: and replace what it knows."""
+        """Remove a member permanently. This is idempotent. With `revoked`, the keys that it knows are also rotated."""
         if id in self.removed:
             return
         self._require_member(id)
@@ -280,12 +294,12 @@ class MembershipTables:
     # ---- trust ---------------------------------------------------------------------------------------------
 
     def set_trust(self, trust: Trust) -> Trust:
-        """Take the next step. Refuses (`conflict`) one that was thought out before another change."""
+        """Store the next revision of `Trust`. Refuses with `conflict` if it is based on an outdated revision."""
         if trust.revision != self.trust.revision + 1:
             text = f"keys, certificates or members have changed meanwhile (revision {self.trust.revision})"
             raise Refusal("conflict", text)
         if self.trust.authority.now not in (b"", trust.authority.now):
-            for hash in list(self.tokens):  # they carry the fingerprint of a CA that signs no more
+            for hash in list(self.tokens):  # they carry the fingerprint of the retired CA
                 del self.tokens[hash]
         self._put_trust(trust)
         return trust
@@ -297,7 +311,7 @@ class MembershipTables:
     # ---- named clients -------------------------------------------------------------------------------------
 
     def set_client(self, name: str, spec: bytes, limits: MembersLimits, *, only_new: bool) -> None:
-        """Keep a spec under a name. `only_new`: refuse (`conflict`) a name that is taken."""
+        """Register an HTTP client. With `only_new`, an existing name is refused with `conflict`."""
         earlier = self.clients.get(name)
         if earlier is not None and only_new:
             raise Refusal("conflict", f"a named client {name!r} exists already")
@@ -317,16 +331,16 @@ class MembershipTables:
         self.client_bytes = size
 
     def delete_client(self, name: str) -> None:
-        """Forget a name."""
+        """Delete a registered HTTP client."""
         spec = self.clients.drop(name)
         if spec is None:
             raise Refusal("not_found", f"no named client {name!r} is registered")
         self.client_bytes -= _client_size(name, spec)
 
-    # ---- the store -----------------------------------------------------------------------------------------
+    # ---- loading and invariants ----------------------------------------------------------------------------
 
     def rebuild_indexes(self) -> None:
-        """The rows are in: count what is kept beside them."""
+        """Compute the total size of the HTTP clients after the rows have been loaded."""
         self.client_bytes = sum(_client_size(name, spec) for name, spec in self.clients.items())
 
     def check_invariants(self) -> None:
@@ -340,7 +354,7 @@ class MembershipTables:
 
 
 def _merge_report(report: ClusterMember, known: ClusterMember) -> ClusterMember:
-    """What a member says of itself, with what the cluster knows of it."""
+    """Combine a member's own report with the fields that the cluster manages."""
     return replace(
         report,
         joined_at=known.joined_at,
@@ -384,7 +398,7 @@ REMOVED: Final = Table(
 TRUST: Final = SingleRowTable(
     "trust", "row BLOB", Trust, home="cluster", at="membership.trust", is_copied=False
 )
-"""Who the nodes are, and how one may become one: of the cluster, not of its work. A copy begins another cluster."""
+"""The four tables above describe the cluster and not its work. Copies omit them, as a copy starts a new cluster."""
 CLIENTS: Final = Table(
     "named_clients", "name TEXT, spec BLOB", Rows[str, bytes], home="tenant", at="membership.clients"
 )

@@ -1,8 +1,10 @@
-"""What has been decided about regions: which are drained, which is home, and drills. From feature level 19 on.
+"""The replicated state of regions: drains, the home region, and failover drills. From feature level 19 on.
 
-A region is no row: it is there as long as a member names it (node/sites.py). All rows here belong to the cluster, and
-speak of its nodes: a backup has none of them, as it has no members. Field order is the format on disk; times are
-cluster time. The bounds decide inside `apply`: another number is another rule.
+A region has no row of its own, and exists as long as a member names it (node/sites.py). All rows here describe the
+cluster's nodes, so backups omit them, like the members.
+
+Field order is the on-disk format, and times are cluster time. `apply` enforces the limits below, so changing one
+changes the rules of the state machine.
 """
 
 from __future__ import annotations
@@ -18,37 +20,45 @@ from node.coordinator.state.tables import Rows, SingleRowTable, Table
 from node.sites import site_of
 
 drills_kept_max: Final = 20
-"""The oldest is forgotten."""
+"""The number of drills that are retained. The oldest is deleted."""
 drill_s_min: Final = 10.0
-"""A shorter silence would be over before the others have surely noticed it."""
+"""The minimum length of a drill. The other regions might not notice a shorter outage."""
 drill_s_max: Final = 3600.0
-"""For so long the cluster may have no vote to spare."""
+"""The maximum length of a drill, during which the cluster may be unable to lose another voter."""
 
 DrillPhase = Literal["preparing", "silent", "returning", "ended"]
 DrillOutcome = Literal["", "completed", "stopped", "ended_early", "called_off"]
-"""`completed`: it lasted its time. `stopped`: a person ended it. `ended_early`: another region faltered, or the silent
-spoke again by themselves. `called_off`: nobody fell silent."""
+"""The way in which a drill ended.
+
+- `completed`: It ran for its full duration.
+- `stopped`: A person ended it.
+- `ended_early`: Another region had problems, or the silenced nodes resumed on their own.
+- `called_off`: No node was silenced.
+"""
 DrillWriteState = Literal["free", "ending", "ended"]
-"""Of the whole cluster. A change of leader leaves those in doubt that are out, so before the two of a drill none is
-handed out (`ending`) until none is left (`ended`)."""
+"""The cluster-wide state of write tasks during a drill.
+
+A leader change leaves in-flight writes in doubt. So before each of a drill's two leader changes, dispatching of writes
+stops (`ending`) until none is in flight (`ended`).
+"""
 
 
 class RegionDrain(Struct, array_like=True, frozen=True):
-    """Since when a region gets no tasks and does not lead, and whose wish that is. It belongs to the cluster."""
+    """Records when a region was drained, and by whom. A drained region gets no tasks and does not lead."""
 
     since: float
     by: str = ""
 
 
 class HomeRegion(Struct, array_like=True, frozen=True):
-    """Where the leader stands, as the autopilot has chosen it. It belongs to the cluster."""
+    """The region that the autopilot has chosen for the leader."""
 
     region: str = ""  # "": none is chosen
     since: float = 0.0
 
 
 class Drill(Struct, array_like=True, frozen=True):
-    """One drill, from the request to its report. It belongs to the cluster."""
+    """One failover drill of the cluster, from its request to its report."""
 
     number: int
     region: str
@@ -58,31 +68,31 @@ class Drill(Struct, array_like=True, frozen=True):
     leader_before: str
     voters_before: tuple[str, ...]
     up_before: tuple[str, ...]  # members of the region
-    relied_on: tuple[str, ...] = ()  # voters elsewhere that worked
-    regions_before: tuple[str, ...] = ()  # the others, as far as a member was up there
-    operation: str = ""  # tells a repetition of the request
+    relied_on: tuple[str, ...] = ()  # healthy voters in other regions
+    regions_before: tuple[str, ...] = ()  # other regions that had a member up
+    operation: str = ""  # identifies a repeated request
     phase: DrillPhase = "preparing"
     writes: DrillWriteState = "free"
-    held_at: float = 0.0  # since when they are not free
+    held_at: float = 0.0  # since when writes are blocked
     silent_at: float | None = None  # when its nodes were told to fall silent
-    returned_at: float | None = None  # from when they were not told to go on any more
+    returned_at: float | None = None  # when the silence was no longer renewed
     ended_at: float | None = None
     outcome: DrillOutcome = ""  # from `returning` on
-    reason: str = ""  # of the outcome, in words
-    pause_s: float | None = None  # for how long nobody decided; None: not measured
+    reason: str = ""  # explains the outcome
+    pause_s: float | None = None  # time without a working leader; None: not measured
     took_over: str = ""  # the node that led after the pause; "": the leader stayed
     took_over_region: str = ""
-    tasks_repeated: int | None = None  # that its nodes had when they fell silent; None: not counted
-    not_as_before: tuple[str, ...] = ()  # at the end, in words
+    tasks_repeated: int | None = None  # tasks on its nodes when they fell silent; None: not counted
+    not_as_before: tuple[str, ...] = ()  # describes what had not recovered at the end
 
     @property
     def until(self) -> float | None:
-        """When the silence is to end."""
+        """The time at which the silence is due to end."""
         return None if self.silent_at is None else self.silent_at + self.for_s
 
 
 class RegionTables:
-    """Owner of the tables. `revision` grows with each change."""
+    """Holds the drains, the drills and the home region. `revision` increases with each change."""
 
     __slots__ = ("drained", "drills", "home", "revision")
 
@@ -94,37 +104,40 @@ class RegionTables:
 
     @property
     def last_drill(self) -> Drill | None:
-        """Running or not."""
+        """The most recent drill, whether or not it has ended."""
         return self.drills[next(reversed(self.drills))] if self.drills else None
 
     @property
     def drill(self) -> Drill | None:
-        """The one that runs."""
+        """The running drill, if any."""
         last = self.last_drill
         return last if last is not None and last.phase != "ended" else None
 
     def takes_tasks(self, region: str) -> bool:
-        """May a task be handed to a node there?"""
+        """Return whether tasks may be dispatched to the region."""
         return region not in self.drained
 
     def takes_writes(self, region: str) -> bool:
-        """And a write? Not from the request of its drill to the end of that, nor while a drill holds all."""
+        """Return whether write tasks may be dispatched to the region.
+
+        They may not while it is drained, from the request of its drill to the end, or while a drill blocks all writes.
+        """
         drill = self.drill
         is_blocked = drill is not None and (drill.region == region or drill.writes != "free")
         return region not in self.drained and not is_blocked
 
     @property
     def blocks_writes(self) -> bool:
-        """Does a drill keep all writes of the cluster from being handed out?"""
+        """Whether a drill blocks the dispatching of all writes in the cluster."""
         return (drill := self.drill) is not None and drill.writes != "free"
 
     @property
     def no_writes_in_flight(self) -> bool:
-        """Is it certain that no worker has one? Then a new leader need not ask."""
+        """Whether it is certain that no worker has a write task, so that a new leader need not ask."""
         return (drill := self.drill) is not None and drill.writes == "ended"
 
     def put_drained(self, region: str, row: RegionDrain | None) -> None:
-        """None: it is not."""
+        """Mark a region as drained, or as not drained if `row` is None."""
         if row is None:
             self.drained.drop(region)
         else:
@@ -132,14 +145,14 @@ class RegionTables:
         self.revision += 1
 
     def put_home(self, region: str, now: float) -> HomeRegion:
-        """The same again changes nothing."""
+        """Set the home region. Setting the same region again changes nothing."""
         if region != self.home.region:
             self.home = HomeRegion(region, now)
             self.revision += 1
         return self.home
 
     def put_drill(self, drill: Drill) -> Drill:
-        """A new one, or the running one as it is now."""
+        """Add a drill, or update the running one."""
         self.drills[drill.number] = drill
         if len(self.drills) > drills_kept_max:
             del self.drills[next(iter(self.drills))]
@@ -147,7 +160,10 @@ class RegionTables:
         return drill
 
     def reset_after_recovery(self, now: float) -> None:
-        """The cluster goes on from one voter's log. Wherever that one stands, it must lead and run tasks."""
+        """Clear all drains, the home region and any running drill after a recovery from one voter's log.
+
+        That voter must lead and run tasks, whichever region it is in.
+        """
         for region in list(self.drained):
             self.put_drained(region, None)
         self.put_home("", now)
@@ -158,7 +174,7 @@ class RegionTables:
             self.put_drill(replace(drill, phase="ended", writes="free", ended_at=now))
 
     def check_invariants(self) -> None:
-        """Raise AssertionError where the tables contradict themselves."""
+        """Raise `AssertionError` if the tables are inconsistent."""
         drills = list(self.drills.values())
         assert [drill.number for drill in drills] == sorted(self.drills)
         assert len(drills) <= drills_kept_max
@@ -167,7 +183,7 @@ class RegionTables:
 
 
 def members_in(members: Iterable[ClusterMember], region: str) -> list[ClusterMember]:
-    """Those that stand there, by id."""
+    """Return the members in a region, sorted by id."""
     found = [member for member in members if site_of(member.labels).region == region]
     return sorted(found, key=lambda member: member.id)
 

@@ -1,13 +1,13 @@
-"""What makes a node one of this cluster, as far as everybody may know it: CA certificates, and hashes of gossip's keys.
+"""The public trust material of the cluster: CA certificates, and hashes of the gossip keys.
 
-Part of the replicated state, so that a replacement goes on with whoever leads next; the secrets themselves are on the
-nodes' disks only (node/identity/identity.py). Each of the two is a `Ring` that is replaced in three steps:
+It is replicated so that the next leader can continue a rotation. The secrets exist only on the nodes' disks
+(node/identity/identity.py). Each of the two is a `RotationRing`, which is rotated in three steps:
 
     now=A  ──►  now=A, next=B  ──►  now=B, before=A  ──►  now=B
-           everybody learns B    everybody uses B      nobody takes A any more
+           all nodes learn B     all nodes use B       no node accepts A
 
-In no step a node that has done the one before it is cut off. When a step may be left is decided by the leader
-(node/cluster/rotation.py). Pure.
+No step locks out a node that has completed the previous one. The leader decides when to advance
+(node/cluster/pki/rotation.py). This module is pure.
 """
 
 from __future__ import annotations
@@ -17,43 +17,46 @@ from msgspec.structs import replace
 
 
 class RotationRing(Struct, array_like=True, frozen=True):
-    """`now` is in use; all that are not empty are accepted. At most one of `next` and `before` is there."""
+    """The rotation state of one credential.
 
-    now: bytes = b""  # empty: nothing was ever replaced, and every node has it from its join
+    `now` is in use, and all non-empty values are accepted. At most one of `next` and `before` is set.
+    """
+
+    now: bytes = b""  # empty: never rotated, so every node has it from joining
     next: bytes = b""
     before: bytes = b""
-    again: bool = False  # somebody who knows all of it was cut off: replace it, once more if need be
+    again: bool = False  # a node that knows these values was revoked, so another rotation is needed
 
     def begin(self, next: bytes) -> RotationRing:
-        """`next` becomes known. In the place of an earlier one that is not in use yet."""
+        """Introduce the next value, replacing one that is not in use yet."""
         if self.before:
             raise ValueError("one is going still: what comes next would be the third")
         return RotationRing(self.now, next)
 
     def switch(self) -> RotationRing:
-        """What was next is in use."""
+        """Start using the next value."""
         return RotationRing(self.next, b"", self.now, self.again)
 
     def finish(self) -> RotationRing:
-        """What was before is nothing any more."""
+        """Stop accepting the previous value."""
         return RotationRing(self.now, b"", b"", self.again)
 
     def accepted(self) -> list[bytes]:
-        """The one in use first."""
+        """Return the accepted values, with the one in use first."""
         return [each for each in (self.now, self.next, self.before) if each]
 
 
 class Trust(Struct, array_like=True, frozen=True):
-    """`revision` grows with every change, and with every node that is removed."""
+    """The cluster's trust material. `revision` increases with every change and every removed node."""
 
     revision: int = 0
     authority: RotationRing = RotationRing()  # CA certificates, PEM
     gossip: RotationRing = RotationRing()  # SHA-256 of keys
-    hurry: bool = False  # the CA is replaced without waiting for members that are away
+    hurry: bool = False  # rotate the CA without waiting for members that are down
 
 
 def trust_after_removal(trust: Trust, *, revoked: bool) -> Trust:
-    """Everybody has to hear of a removal. `revoked`: and whatever that node knows has to be replaced."""
+    """Return the next revision, so that all nodes learn of a removal. With `revoked`, also request a rotation."""
     updated = replace(trust, revision=trust.revision + 1)
     if not revoked:
         return updated

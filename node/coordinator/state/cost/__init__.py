@@ -1,0 +1,1 @@
+"""The state of cost accounting: usage, node uptime, prices and budgets. Read `usage.py` first."""

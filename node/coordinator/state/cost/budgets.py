@@ -1,7 +1,7 @@
-"""Budgets as `apply` knows them: their terms, what the leader has found, and the executions that they hold.
+"""The replicated state of budgets: their terms, their status, and the executions that they block.
 
-No money is counted here. The leader prices what was used, and commits how a budget stands (node/features/cost/budgets);
-run/gate.py asks here before it lets an execution in.
+No costs are calculated here. The leader prices the usage and commits each budget's status (node/features/cost/budgets).
+node/coordinator/run/lifecycle/admission.py checks that status before it admits an execution.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Status = Literal["free", "warned", "used_up"]
 PERIODS: Final[tuple[Period, ...]] = get_args(Period)
 
 BudgetKey = tuple[str, str, str]
-"""(tenant, workflow, period); workflow "": all of the tenant."""
+"""(tenant, workflow, period). An empty workflow means the whole tenant."""
 
 NOTICE_INPUTS: Final = (
     "budget",
@@ -36,21 +36,24 @@ NOTICE_INPUTS: Final = (
     "then",
     "until",
 )
-"""What the workflow that is told gets."""
+"""The inputs that the `notify` workflow receives."""
 
 
 class BudgetTerms(Struct, array_like=True, frozen=True):
-    """What people have set. `amount`: decimal text, in the currency of the price list."""
+    """The user-defined settings of a budget. `amount` is a decimal string in the currency of the price list."""
 
     amount: str
     then: BudgetAction = "hold"
-    warn: float | None = None  # a part of the amount
-    notify: str | None = None  # a workflow, perhaps with a version or label
-    except_priority: int | None = None  # this one and higher ones pass
+    warn: float | None = None  # a fraction of the amount
+    notify: str | None = None  # a workflow, optionally with a version or label
+    except_priority: int | None = None  # this priority and higher ones are exempt
 
 
 class BudgetNotice(Struct, array_like=True, frozen=True):
-    """A threshold was reached. `id` is like no other's; `spent`, `currency` and `terms` are as they were then."""
+    """A record that a budget reached a threshold.
+
+    `id` is unique. `spent`, `currency` and `terms` are the values at that time.
+    """
 
     id: str
     what: Status
@@ -59,12 +62,12 @@ class BudgetNotice(Struct, array_like=True, frozen=True):
     spent: str
     currency: str
     terms: BudgetTerms
-    execution_id: str = ""  # of `notify`
-    problem: str = ""  # why that could not be started
+    execution_id: str = ""  # the execution of the `notify` workflow
+    problem: str = ""  # why that execution could not be started
 
 
 class Budget(Struct, array_like=True, frozen=True):
-    """It belongs to a tenant. `status` and `notices` are of the period that ends at `until`, and say nothing later."""
+    """A tenant's budget. `status` and `notices` are valid only for the period that ends at `until`."""
 
     terms: BudgetTerms
     revision: int
@@ -72,22 +75,24 @@ class Budget(Struct, array_like=True, frozen=True):
     changed_by: str
     status: Status = "free"
     until: float = 0.0
-    as_of: float = 0.0  # of the state in which `status` was found
-    notices: tuple[BudgetNotice, ...] = ()  # of each kind that with the highest threshold
+    as_of: float = 0.0  # time of the state that `status` was computed from
+    notices: tuple[BudgetNotice, ...] = ()  # for each kind, the one with the highest threshold
 
     def status_at(self, now: float) -> Status:
-        """A new period begins free, without anybody's word."""
+        """Return the status at `now`. A new period starts as "free" without any command."""
         return self.status if now < self.until else "free"
 
     def blocks(self, priority: int, now: float) -> bool:
-        """Does it keep a new execution from beginning?"""
+        """Return whether the budget prevents a new execution of this priority from starting."""
         if self.terms.then == "nothing" or self.status_at(now) != "used_up":
             return False
         return self.terms.except_priority is None or priority < self.terms.except_priority
 
     def pending_notice_at(self, now: float) -> BudgetNotice | None:
-        """The notice of its status, while `notify` has yet to be started for it. One of a period's last seconds is
-        still tried in the next."""
+        """Return the notice for the current status if its `notify` workflow has not been started yet.
+
+        A notice from the last seconds of a period is still tried in the next period.
+        """
         for notice in self.notices if self.terms.notify else ():
             if notice.what == self.status and not notice.execution_id:
                 is_untried = bool(notice.terms.notify) and not notice.problem
@@ -96,7 +101,7 @@ class Budget(Struct, array_like=True, frozen=True):
 
 
 class BudgetQueueKey(NamedTuple):
-    """Executions to which every budget does the same."""
+    """Identifies a group of executions that all budgets treat alike."""
 
     tenant: str
     workflow: str
@@ -104,14 +109,14 @@ class BudgetQueueKey(NamedTuple):
 
 
 class Budgets(Rows[BudgetKey, Budget]):
-    """With the executions that wait at `Gate.BUDGET`."""
+    """The table of budgets, with an index of the executions that wait at `Gate.BUDGET`."""
 
     __slots__ = ("_keys", "waiting")
 
     def __init__(self) -> None:
         super().__init__()
         self.waiting: dict[BudgetQueueKey, dict[str, int]] = {}
-        """Their numbers by their ids; no line is empty."""
+        """Maps execution id to execution number for each queue. No queue is empty."""
         self._keys: dict[str, set[BudgetKey]] = {}  # by tenant
 
     def __setitem__(self, key: BudgetKey, budget: Budget) -> None:
@@ -125,17 +130,17 @@ class Budgets(Rows[BudgetKey, Budget]):
             del self._keys[key[0]]
 
     def load(self, rows: Iterable[tuple[BudgetKey, Budget]]) -> None:
-        """See Rows."""
+        """Load the rows and rebuild the index by tenant."""
         for key, budget in rows:
             self[key] = budget
         self.changed = {}
 
     def of_tenant(self, tenant: str) -> list[BudgetKey]:
-        """In their order."""
+        """Return the keys of the tenant's budgets, sorted."""
         return sorted(self._keys.get(tenant, ()))
 
     def blocking(self, queue_key: BudgetQueueKey, now: float) -> list[tuple[BudgetKey, Budget]]:
-        """Those that keep such an execution from beginning; the one that does so longest comes first."""
+        """Return the budgets that block executions of this queue, the longest-lasting one first."""
         keys = applicable_budget_keys(queue_key.tenant, queue_key.workflow)
         found = [
             (key, self[key]) for key in keys if key in self and self[key].blocks(queue_key.priority, now)
@@ -143,17 +148,17 @@ class Budgets(Rows[BudgetKey, Budget]):
         return sorted(found, key=lambda each: -each[1].until)
 
     def add_waiting(self, queue_key: BudgetQueueKey, id: str, number: int) -> None:
-        """An execution has come to the gate."""
+        """Record that an execution waits for a budget."""
         self.waiting.setdefault(queue_key, {})[id] = number
 
     def remove_waiting(self, queue_key: BudgetQueueKey, id: str) -> None:
-        """It has left it."""
+        """Record that an execution no longer waits for a budget."""
         del self.waiting[queue_key][id]
         if not self.waiting[queue_key]:
             del self.waiting[queue_key]
 
     def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
-        """See Rows."""
+        """Yield the `notify` workflows that the tenant's budgets start."""
         for key in self.of_tenant(tenant):
             if notify := self[key].terms.notify:
                 yield (
@@ -162,31 +167,31 @@ class Budgets(Rows[BudgetKey, Budget]):
                 )
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that the index by tenant matches the rows."""
         assert all(self._keys.values())
         assert {key for keys in self._keys.values() for key in keys} == set(self)
 
 
 def applicable_budget_keys(tenant: str, workflow: str) -> list[BudgetKey]:
-    """Of the budgets that an execution of this workflow may be under."""
+    """Return the keys of all budgets that could apply to an execution of this workflow."""
     return [(tenant, scope, period) for scope in dict.fromkeys(("", workflow)) for period in PERIODS]
 
 
 def budget_id(key: BudgetKey) -> str:
-    """As people and the API call it: `shop:month`, `shop:day:order`."""
+    """Return a budget's public id, such as `shop:month` or `shop:day:order`."""
     tenant, workflow, period = key
     return ":".join(filter(None, (tenant, period, workflow)))
 
 
 def budget_key(id: str) -> BudgetKey:
-    """Of any text; no tenant has a colon in its name."""
+    """Parse any string as a budget id. Tenant names never contain a colon."""
     tenant, _, rest = id.partition(":")
     period, _, workflow = rest.partition(":")
     return tenant, workflow, period
 
 
 def raise_budget_command(key: BudgetKey) -> str:
-    """The command."""
+    """Return the CLI command that raises the budget."""
     tenant, workflow, period = key
     return f"thaiyyal-node cost budget {tenant}{f' --workflow {workflow}' * bool(workflow)} --{period} AMOUNT"
 

@@ -1,7 +1,7 @@
-"""For how long nodes were up, and what they had meanwhile: what is paid for, whether or not steps occupy it.
+"""Tracks node uptime and capacity, which cost money whether or not steps use them.
 
-It is counted before a member comes, changes or goes, and every COUNT_EVERY_S in between. Whoever reads it adds the time
-since then (`NodeTime.until`), so that no sum depends on when the last count was, or on who leads.
+Uptime is counted before a member joins, changes or leaves, and every `COUNT_EVERY_S` in between. Readers add the time
+since the last count (`NodeTime.totals_at`), so totals do not depend on when that was or on which node leads.
 """
 
 from __future__ import annotations
@@ -26,9 +26,12 @@ from node.language.policies.resources import KIND_LABEL, NODES, SLOTS
 
 COUNT_EVERY_S: Final = 300.0
 SPAN_S_MAX: Final = 360.0
-"""When nothing was counted for longer, the cluster was down for the rest. Another number is another rule of `apply`."""
+"""The longest interval that is counted. The cluster is assumed to have been down for the rest of a longer one.
+
+Changing this value changes the rules of `apply`.
+"""
 ROWS_MAX: Final = 20_000
-"""Above, further nodes are told apart by their kind alone; above twice as many not at all."""
+"""The row count above which further nodes are grouped only by kind. Above twice as many, they share one row."""
 
 NodeTimeKey = tuple[int, str]
 """(days since 1970 in cluster time, the nodes' labels: see `labels_in`)."""
@@ -37,7 +40,7 @@ _decode_labels: Final = msgspec.json.Decoder(dict[str, str]).decode
 
 
 def labels_in(key: NodeTimeKey) -> dict[str, str]:
-    """Those of the nodes of a row."""
+    """Return the node labels in a row's key."""
     return _decode_labels(key[1])
 
 
@@ -46,12 +49,12 @@ def _key(day: int, labels: Mapping[str, str]) -> NodeTimeKey:
 
 
 def labels_text(labels: Mapping[str, str]) -> str:
-    """As a key has them."""
+    """Encode labels as they appear in a row's key."""
     return _encode_labels(labels).decode()
 
 
 class NodeTime:
-    """Owner of the rows, which belong to the cluster. Each has `nodes`, `slots` and what the nodes offer."""
+    """The cluster-wide uptime rows. Each sums `nodes`, `slots` and the resources that the nodes offer."""
 
     __slots__ = ("counted_at", "rows")
 
@@ -73,7 +76,7 @@ class NodeTime:
         self.counted_at = now
 
     def totals_at(self, members: Iterable[ClusterMember], now: float) -> dict[NodeTimeKey, Quantities]:
-        """A copy of all rows, as a count at this moment would leave them."""
+        """Return a copy of all rows that includes the time since the last count."""
         rows = {key: dict(row) for key, row in self.rows.items()}
         for key, quantities, seconds in self._uncounted(members, now):
             add_quantities(rows.setdefault(key, {}), quantities, seconds)

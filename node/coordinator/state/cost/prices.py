@@ -1,5 +1,7 @@
-"""The price list, and which of its rows holds for a node or a meter. Amounts are decimal texts, which were checked
-before they were set; `apply` computes nothing with them."""
+"""The price list, and the lookup of the price that applies to a node or a meter.
+
+Amounts are decimal strings that were validated before they were set. `apply` does no arithmetic on them.
+"""
 
 from __future__ import annotations
 
@@ -17,18 +19,17 @@ PRICE_LIST_KEY: Final = 1
 
 
 class NodePrice(Struct, array_like=True, frozen=True):
-    """Of an hour of a node that has all of these labels, until a row with the same labels begins."""
+    """The hourly price of a node that has all of these labels. A later row with the same labels supersedes it."""
 
     labels: dict[str, str]
     per_hour: str
-    parts: dict[
-        str, str
-    ]  # `cpu`, `memory` or something countable -> its share of the price; they add up to 1
+    # `cpu`, `memory` or a countable resource -> its share of the price; they add up to 1
+    parts: dict[str, str]
     valid_from: int = 0  # days since 1970
 
 
 class MeterPrice(Struct, array_like=True, frozen=True):
-    """Of `per` units of a meter, until a row with the same name begins."""
+    """The price of `per` units of a meter. A later row with the same name supersedes it."""
 
     name: str
     price: str
@@ -37,7 +38,7 @@ class MeterPrice(Struct, array_like=True, frozen=True):
 
 
 class Prices(Struct, array_like=True, frozen=True):
-    """A whole list, in the order in which it was written."""
+    """All prices, in the order in which they were written."""
 
     currency: str = ""
     nodes: tuple[NodePrice, ...] = ()
@@ -45,7 +46,7 @@ class Prices(Struct, array_like=True, frozen=True):
 
 
 class PriceList(Struct, array_like=True, frozen=True):
-    """It belongs to the cluster. Revision 0: none was ever set."""
+    """The cluster's price list and its revision. Revision 0 means that none was ever set."""
 
     prices: Prices = Prices()
     revision: int = 0
@@ -59,7 +60,7 @@ PRICES: Final = Table(
 
 
 def price_list_of(state: State) -> PriceList:
-    """An empty one where none was set."""
+    """Return the cluster's price list, which is empty if none was set."""
     return PRICES.of(state).get(PRICE_LIST_KEY) or PriceList()
 
 
@@ -67,7 +68,7 @@ P = TypeVar("P", NodePrice, MeterPrice)
 
 
 class PriceLookup:
-    """Of one list."""
+    """Finds the prices of nodes and meters in one price list."""
 
     def __init__(self, prices: Prices) -> None:
         by_labels: dict[frozenset[tuple[str, str]], list[NodePrice]] = {}
@@ -80,15 +81,14 @@ class PriceLookup:
             self._meters.setdefault(meter.name, []).append(meter)
 
     def node(self, labels: Mapping[str, str], day: int) -> NodePrice | None:
-        """Of the rows that fit and have begun, the one with the most labels; of as many, those that the list names
-        first."""
+        """Return the matching price with the most labels that is in effect on `day`. List order breaks ties."""
         node_labels = frozenset(labels.items())
         if node_labels not in self._matches:
             self._matches[node_labels] = [rows for required, rows in self._nodes if required <= node_labels]
         return next((row for rows in self._matches[node_labels] if (row := _latest(rows, day))), None)
 
     def meter(self, name: str, day: int) -> MeterPrice | None:
-        """None: it has no price, or not yet."""
+        """Return the meter's price on `day`, or None if it has none then."""
         return _latest(self._meters.get(name, ()), day)
 
 

@@ -1,8 +1,7 @@
-"""What steps have used: summed by day, tenant and workflow, as part of the replicated state.
+"""The replicated totals of resource usage, by day, tenant and workflow.
 
-Only reports that count are added, in the apply that takes them: a repetition, the loser of a race and a report that
-came too late are fenced before, so nothing is counted twice, whatever fails. What an execution has used is not kept
-here: its journal has it, attempt by attempt.
+A report is added in the same `apply` that accepts it. Duplicates, losers of a race and late reports are fenced off
+first, so no failure causes double counting. The usage of a single execution is in its journal, per attempt.
 """
 
 from __future__ import annotations
@@ -21,11 +20,14 @@ DAY_S: Final = 86_400.0
 UsageKey = tuple[int, str, str]
 """(days since 1970 in cluster time, tenant, workflow id)."""
 Quantities = dict[str, float]
-"""Amount times seconds, by name: `slots`, `cpu` in processors, `memory` in GiB, and what is counted."""
+"""Amount times seconds, by resource: `slots`, `cpu` in processors, `memory` in GiB, and countable resources."""
 
 KIND_CHARS_MAX: Final = 100
 NAMES_MAX: Final = 64
-"""Kinds of nodes in a row or in a sum, and meters. These three decide inside `apply`: other numbers are other rules."""
+"""The maximum number of node kinds, and of meters, in a row or a sum.
+
+Changing this constant or its two neighbours changes the rules of `apply`.
+"""
 OTHER_METERS: Final = "(others)"
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -33,13 +35,15 @@ decode_usage: Final = msgspec.msgpack.Decoder(Usage).decode
 
 
 def encode_usage(usage: Usage) -> bytes:
-    """Without a hash, the very bytes of releases that know none: journals are compared with their recordings, and with
-    those of other voters."""
+    """Encode a usage. Without an input hash, the bytes equal those of releases that lack that field.
+
+    This matters because journals are compared with their recordings and with those of other voters.
+    """
     return _encode(usage if usage.input_hash else msgspec.structs.astuple(usage)[:-1])
 
 
 class UsageLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
+    """Limits on usage data. `apply` enforces them, so they are replicated as part of `Limits`."""
 
     keep_days: int = 62
     """Days for which usage data is retained, enough for the billed month and the current one."""
@@ -49,11 +53,12 @@ class UsageLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class UsageRow(Struct, array_like=True):
-    """Sums of one day; of memory the highest. What runners say is summed as floats: these cannot overflow.
+    """The totals of one day, and the peak for memory. Reported values are summed as floats, which cannot overflow.
 
-    They belong to the slice of the executions that they count, and are summed by tenant."""
+    A row belongs to the slice of the executions that it counts. Rows are summed by tenant.
+    """
 
-    executions: int = 0  # that have begun to run
+    executions: int = 0  # that have started running
     attempts: int = 0
     wall_us: float = 0.0
     cpu_us: float = 0.0
@@ -61,31 +66,31 @@ class UsageRow(Struct, array_like=True):
     bytes_in: float = 0.0
     bytes_out: float = 0.0
     calls: float = 0.0
-    occupied: dict[str, Quantities] = {}  # by kind of node; from feature level 14 on, as the next
-    lost: dict[str, Quantities] = {}  # the part of it that attempts without a result had
+    occupied: dict[str, Quantities] = {}  # by node kind; this and the next need feature level 14
+    lost: dict[str, Quantities] = {}  # the part occupied by attempts without a result
     meters: dict[str, float] = {}
 
 
 def kind_of(labels: Mapping[str, str]) -> str:
-    """Of a node with these labels; "": it has no `class`."""
+    """Return a node's kind, which is its `class` label, or "" if it has none."""
     return labels.get(KIND_LABEL, "")[:KIND_CHARS_MAX]
 
 
 def per_second(size: ResourceSize | None) -> Quantities:
-    """What a second of so much counts; None: of a slot."""
+    """Return the quantities that one second of this size counts as. None stands for one slot."""
     if size is None:
         return {SLOTS: 1.0}
     return {**dict(size.counts), CPU: size.millicpu / 1000, MEMORY: size.memory / GIB}
 
 
 def add_quantities(sums: Quantities, more: Mapping[str, float], times: float = 1.0) -> None:
-    """Name by name."""
+    """Add `more`, multiplied by `times`, to `sums`."""
     for name, amount in more.items():
         sums[name] = sums.get(name, 0.0) + amount * times
 
 
 def split_by_day(since: float, until: float) -> list[tuple[int, float]]:
-    """(day, seconds) of the parts of a time."""
+    """Split a time interval into (day, seconds) parts."""
     days = range(int(since // DAY_S), int(until // DAY_S) + 1)
     parts = [(day, min(until, (day + 1) * DAY_S) - max(since, day * DAY_S)) for day in days]
     return [part for part in parts if part[1] > 0]
@@ -98,7 +103,7 @@ def _add_meters(sums: dict[str, float], meters: Iterable[tuple[str, float]]) -> 
 
 
 def sum_usages(usages: Iterable[Usage]) -> Usage:
-    """The sum; of memory the highest. It has no hash of an input."""
+    """Return the sum of several usages, with the peak for memory and no input hash."""
     wall = cpu = memory = bytes_in = bytes_out = calls = 0
     meters: dict[str, float] = {}
     occupied_us: dict[tuple[str, ResourceSize | None, bool], int] = {}
@@ -123,7 +128,7 @@ def sum_usages(usages: Iterable[Usage]) -> Usage:
 
 
 class UsageTable:
-    """Owner of the sums."""
+    """The table of daily usage totals."""
 
     __slots__ = ("_newest_day", "rows")
 
@@ -134,7 +139,7 @@ class UsageTable:
     def add(
         self, now: float, tenant: str, workflow_id: str, usage: Usage, limits: UsageLimits, *, is_first: bool
     ) -> None:
-        """An attempt has reported; `is_first`: of its execution."""
+        """Add an attempt's reported usage. `is_first` means that it is the first report of its execution."""
         key = (int(now // DAY_S), tenant, workflow_id)
         row = self.rows.get(key)
         if row is None:
@@ -155,7 +160,7 @@ class UsageTable:
     def add_occupancy(
         self, now: float, tenant: str, workflow_id: str, occupied: AttemptOccupancy, limits: UsageLimits
     ) -> None:
-        """An attempt has let go of this. Each day gets its part: the nodes were paid for on that day."""
+        """Add the resources that an attempt has released, split over the days on which the nodes were paid for."""
         seconds, today = occupied.held_us / 1e6, int(now // DAY_S)
         since = max(now - seconds, (today - limits.keep_days + 1) * DAY_S)
         for day, part_s in ((today, seconds),) if since >= today * DAY_S else split_by_day(since, now):
@@ -165,7 +170,7 @@ class UsageTable:
                 key, row = self._create_row(key, limits)
             if occupied.kind not in row.occupied:
                 if len(row.occupied) >= NAMES_MAX:
-                    continue  # it is left to be idle
+                    continue  # the time then counts as idle
                 row.occupied[occupied.kind] = {}
             sums = row.occupied[occupied.kind]
             if occupied.size is None:  # the usual case, without a call
@@ -185,18 +190,18 @@ class UsageTable:
         if len(self.rows) >= limits.rows_max:
             key = (day, tenant, "")
             if key not in self.rows and len(self.rows) >= 2 * limits.rows_max:
-                key = (day, "", "")  # that many tenants: what they used still adds up
+                key = (day, "", "")  # too many tenants; the grand total stays correct
         row = self.rows.get(key)
         if row is None:
             row = self.rows[key] = UsageRow()
         return key, row
 
     def rebuild_indexes(self) -> None:
-        """The rows are in."""
+        """Find the newest day after the rows have been loaded."""
         self._newest_day = max([day for day, _, _ in self.rows], default=0)
 
     def check_invariants(self) -> None:
-        """Raise AssertionError where the table contradicts itself."""
+        """Raise `AssertionError` if the table is inconsistent."""
         assert all(day <= self._newest_day for day, _, _ in self.rows)
         assert all(row.executions <= row.attempts for row in self.rows.values())
 

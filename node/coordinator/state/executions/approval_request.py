@@ -1,5 +1,8 @@
-"""A question to people: what an approval shows, and what was said about it. It belongs to one execution: to the attempt
-that waits, and then to `Execution.closed`. From feature level 6 on; the rules are in run/asking.py."""
+"""Approval requests: the content that approvers see, and the activity on each request.
+
+A request is stored on the waiting attempt, and moves to `Execution.closed` when it ends. The rules are in
+node/coordinator/run/approvals/approval_requests.py. From feature level 6 on.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,10 @@ REPLIED: Final = "replied"
 
 
 class ApprovalActivity(Struct, frozen=True, array_like=True):
-    """What happened while it was open. `by`: a login; `to`: a name as `approvers` has them; `text`: encoded."""
+    """An event on an open approval request, such as a reminder, a delegation or a reply.
+
+    `by` is a login, `to` is a name in the format of `approvers`, and `text` is an encoded value.
+    """
 
     kind: str
     at: float
@@ -33,7 +39,7 @@ class ApprovalActivity(Struct, frozen=True, array_like=True):
 
 
 class ApprovalRequest(Struct, array_like=True):
-    """One question. Times are cluster time, and 0 where there is none."""
+    """One approval request. Times are cluster time, or 0 if not set."""
 
     segment: int
     path: tuple[int, ...]
@@ -47,34 +53,34 @@ class ApprovalRequest(Struct, array_like=True):
     escalate_at: float = 0.0
     status: str = WAITING
     closed_at: float = 0.0
-    approvers: bytes | None = None  # once it is closed: `Attempt.approvers`
-    outcome: bytes | None = None  # the decision, or those that were not enough, as the step gets them
+    approvers: bytes | None = None  # copied from `Attempt.approvers` on closing
+    outcome: bytes | None = None  # the decision, or the votes short of a quorum, as the step receives them
 
     @property
     def due(self) -> float:
-        """When somebody is to be told next."""
+        """The time of the next reminder or escalation, or 0 if there is none."""
         return min(filter(None, (self.remind_at, self.escalate_at)), default=0.0)
 
     @property
     def deputies(self) -> tuple[str, ...]:
-        """Who may answer by now, since it has taken so long."""
+        """The additional approvers who may decide because the request was escalated."""
         is_escalated = any(talk.kind == ESCALATED for talk in self.talk)
         return self.ask.deputies if self.ask is not None and is_escalated else ()
 
     @property
     def delegates(self) -> list[str]:
-        """Who may answer since somebody has handed it on."""
+        """The people to whom the request was delegated."""
         return [talk.to for talk in self.talk if talk.kind == DELEGATED]
 
     @property
     def pending_clarification(self) -> ApprovalActivity | None:
-        """What waits for a reply of whoever has started the execution."""
+        """The clarification request that the execution's initiator has not answered yet, if any."""
         last = next(
             (talk for talk in reversed(self.talk) if talk.kind in (CLARIFICATION_REQUESTED, REPLIED)), None
         )
         return last if last is not None and last.kind == CLARIFICATION_REQUESTED else None
 
     def values(self) -> Iterator[bytes]:
-        """Every value that it holds."""
+        """Yield every encoded value in the request."""
         shown = () if self.ask is None else (self.ask.title, *self.ask.values)
         yield from filter(None, (*shown, *[talk.text for talk in self.talk], self.approvers, self.outcome))

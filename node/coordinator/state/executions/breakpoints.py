@@ -1,7 +1,8 @@
-"""Breakpoints: before which steps executions are held, and where they are. From feature level 17 on.
+"""Breakpoints, and an index of the attempts that are paused at them. From feature level 17 on.
 
-A held step is an attempt in `Stage.BREAKPOINT`, whose `Stopped` names its breakpoints; the index here is made of these.
-Field order is the format on disk. The bounds decide inside `apply`: another number is another rule.
+A paused step is an attempt in `Stage.BREAKPOINT` whose `BreakpointStop` names its breakpoints. The index is built from
+those attempts. Field order is the on-disk format. `apply` enforces the limits below, so changing one changes the rules
+of the state machine.
 """
 
 from __future__ import annotations
@@ -14,13 +15,13 @@ from msgspec import Struct
 from node.coordinator.state.tables import Rows, Table
 
 breakpoints_max: Final = 100
-"""Of a tenant."""
+"""The maximum number of breakpoints per tenant."""
 held_executions_max: Final = 100
-"""The highest `most` of a breakpoint."""
+"""The highest allowed value of `Breakpoint.most`."""
 held_rounds_max: Final = 100
-"""Rounds of loops that one breakpoint holds of one execution at once; further ones pass."""
+"""The maximum loop iterations of one execution that a breakpoint pauses at once. Further iterations continue."""
 breakpoint_s_max: Final = 86_400.0
-"""From the making of a breakpoint to its end, however often it is extended."""
+"""The maximum lifetime of a breakpoint, including all extensions."""
 
 BreakpointKey = tuple[str, str]
 """(tenant, id)"""
@@ -29,39 +30,44 @@ AttemptLocation = tuple[int, tuple[int, ...]]
 
 
 class Breakpoint(Struct, array_like=True, frozen=True):
-    """It belongs to its tenant. Times are cluster time. It stays beyond `expires_at` until it holds nothing."""
+    """A tenant's breakpoint. Times are cluster time.
+
+    The row remains after `expires_at` until no attempt is paused at it.
+    """
 
     workflow_id: str
     step: str
     when: str  # "": always
-    most: int  # executions that it holds at once
+    most: int  # maximum executions paused at once
     created_at: float
     created_by: str
     expires_at: float
     results: tuple[str, ...] = ()  # the steps that `when` names
-    reads_state: bool = False  # it names variables, or the context
-    classes: tuple[str, ...] = ()  # of marked values that it may see: those that its author may
-    problem: str = ""  # why it could not be evaluated, the first time that this was so
-    removed_by: str | None = None  # who has made `expires_at` the moment of its removal
+    reads_state: bool = False  # `when` refers to variables or the context
+    classes: tuple[str, ...] = ()  # data classes that `when` may read: the same as its author
+    problem: str = ""  # the first error from evaluating `when`
+    removed_by: str | None = None  # who removed it; `expires_at` is then the time of removal
 
 
 class BreakpointStop(Struct, array_like=True, frozen=True):
-    """What breakpoints have done to an attempt; it belongs to the execution. Steps of its task up to `step` are not
-    held again."""
+    """The breakpoint state of an attempt, stored with the execution.
 
-    step: str  # before which it is held, or was last
-    by: tuple[str, ...] = ()  # the breakpoints that hold it; (): it has gone on
-    inputs: dict[str, bytes] = {}  # by step: what it gets in place of its input
-    results: dict[str, bytes] = {}  # by step: what stands for its result, so that it does not run
+    The task's steps up to and including `step` are not paused again.
+    """
+
+    step: str  # the step before which the attempt is, or was last, paused
+    by: tuple[str, ...] = ()  # the breakpoints that pause it; empty once resumed
+    inputs: dict[str, bytes] = {}  # input overrides, by step
+    results: dict[str, bytes] = {}  # result overrides, by step; these steps do not run
 
     def values(self) -> Iterator[bytes]:
-        """Those that people have given."""
+        """Yield the inputs and results that users have supplied."""
         yield from self.inputs.values()
         yield from self.results.values()
 
 
 class Breakpoints(Rows[BreakpointKey, Breakpoint]):
-    """With what they hold."""
+    """The table of breakpoints, with an index of the attempts that are paused at them."""
 
     __slots__ = ("_by_workflow", "paused_attempts", "paused_counts")
 
@@ -69,9 +75,9 @@ class Breakpoints(Rows[BreakpointKey, Breakpoint]):
         super().__init__()
         self._by_workflow: dict[tuple[str, str], set[str]] = {}
         self.paused_attempts: dict[BreakpointKey, dict[str, set[AttemptLocation]]] = {}
-        """By breakpoint and execution; in no order."""
+        """The paused attempts by breakpoint and execution, unordered."""
         self.paused_counts: dict[str, int] = {}
-        """Execution -> how many of its attempts are held."""
+        """The number of paused attempts, by execution id."""
 
     def __setitem__(self, key: BreakpointKey, row: Breakpoint) -> None:
         super().__setitem__(key, row)
@@ -85,22 +91,22 @@ class Breakpoints(Rows[BreakpointKey, Breakpoint]):
             del self._by_workflow[workflow]
 
     def load(self, rows: Iterable[tuple[BreakpointKey, Breakpoint]]) -> None:
-        """See Rows."""
+        """Load the rows and rebuild the index by workflow."""
         super().load(rows)
         for (tenant, id), row in self.items():
             self._by_workflow.setdefault((tenant, row.workflow_id), set()).add(id)
 
     def of_workflow(self, tenant: str, workflow_id: str) -> list[tuple[str, Breakpoint]]:
-        """(id, row), by id."""
+        """Return the workflow's breakpoints as (id, row), sorted by id."""
         return [(id, self[tenant, id]) for id in sorted(self._by_workflow.get((tenant, workflow_id), ()))]
 
     def get_active(self, key: BreakpointKey, now: float) -> Breakpoint | None:
-        """None: there is none, or it is over."""
+        """Return the breakpoint, or None if it does not exist or has expired."""
         row = self.get(key)
         return row if row is not None and row.expires_at > now else None
 
     def can_pause(self, key: BreakpointKey, execution_id: str, now: float) -> bool:
-        """Would it hold a step of this execution?"""
+        """Return whether the breakpoint is active and has capacity to pause a step of this execution."""
         row, paused = self.get_active(key, now), self.paused_attempts.get(key, {})
         if row is None:
             return False
@@ -111,7 +117,7 @@ class Breakpoints(Rows[BreakpointKey, Breakpoint]):
     def add_paused(
         self, tenant: str, by: Iterable[str], execution_id: str, location: AttemptLocation
     ) -> None:
-        """An attempt is held."""
+        """Record that an attempt is paused at the breakpoints `by`."""
         self.paused_counts[execution_id] = self.paused_counts.get(execution_id, 0) + 1
         for id in by:
             self.paused_attempts.setdefault((tenant, id), {}).setdefault(execution_id, set()).add(location)
@@ -119,7 +125,7 @@ class Breakpoints(Rows[BreakpointKey, Breakpoint]):
     def remove_paused(
         self, tenant: str, by: Iterable[str], execution_id: str, location: AttemptLocation
     ) -> None:
-        """It is not any more."""
+        """Record that an attempt is no longer paused."""
         self.paused_counts[execution_id] -= 1
         if not self.paused_counts[execution_id]:
             del self.paused_counts[execution_id]
@@ -132,7 +138,7 @@ class Breakpoints(Rows[BreakpointKey, Breakpoint]):
                 del self.paused_attempts[tenant, id]
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that paused attempts refer to existing breakpoints and stay within their limits."""
         for key, paused in self.paused_attempts.items():
             assert key in self, f"breakpoint {key} is gone, and holds {paused}"
             assert len(paused) <= self[key].most

@@ -1,12 +1,13 @@
-"""Steps that failed for good and wait to be looked at: the table of dead letters. Bounded, replicated.
+"""The dead-letter queue: a bounded, replicated table of steps that failed permanently and await a decision.
 
-A letter and its waiting attempt (`Stage.DEAD`, `Attempt.dead` is the letter's number) are one to one: both are made and
-end in the same apply, whatever ends them. What the step got as its input is not copied: it is the execution's outputs.
+Each dead letter matches exactly one attempt in `Stage.DEAD`, whose `Attempt.dead` is the letter's number. Both are
+always created and removed in the same `apply`. The step's input is not copied, because it is in the execution's
+outputs.
 
-Numbers count from 1 and are never used again, so a repeated operation finds its letter, or that it is gone, and never
-another one. Two kinds: `dead_letter` ends by itself after `keep_s`, as purged; `pause` waits until somebody decides.
+Numbers start at 1 and are never reused, so a repeated operation cannot affect a different dead letter. The kind
+`dead_letter` is purged automatically after `keep_s`. The kind `pause` waits until someone decides.
 
-Act when full: with `count_max` letters a step fails as if its policy said `fail`, and its history says why.
+When the table has `count_max` rows, a step fails as if its policy were `fail`, and its history gives the reason.
 """
 
 from __future__ import annotations
@@ -24,16 +25,16 @@ from node.values.error_texts import normalize_error_text
 DEAD_LETTER: Final = "dead_letter"
 PAUSE: Final = "pause"
 BY_POLICY: Final = "on_exhausted"
-"""Who paused an execution whose step waits as `pause`."""
+"""The actor that is recorded when the `pause` policy pauses an execution."""
 
 RECENT_ERRORS_MAX: Final = 5
-"""Failures of a step that its letter shows: the last ones."""
+"""The number of most recent failures that a dead letter shows."""
 MESSAGE_CHARS_MAX: Final = 1000
-"""Of a message among the last errors; the error that ends the execution keeps its own whole."""
+"""The maximum message length of a recent failure. The error that ends the execution is not truncated."""
 
 
 class DeadLetterLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Bounds of dead letters; replicated, as they decide inside `apply`."""
+    """Limits of the dead-letter queue. They are replicated because `apply` enforces them."""
 
     keep_s: float = 30 * 86_400.0
     """Time after which a dead letter is purged; 0 means never. A change applies only to new dead letters."""
@@ -43,7 +44,7 @@ class DeadLetterLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class AttemptFailure(Struct, array_like=True, frozen=True, gc=False):
-    """An attempt that failed, as a letter shows it."""
+    """A failed attempt, as listed in a dead letter."""
 
     at: float
     attempt: int
@@ -52,7 +53,7 @@ class AttemptFailure(Struct, array_like=True, frozen=True, gc=False):
 
 
 class DeadLetter(Struct, array_like=True, frozen=True):
-    """A step that waits after its last attempt. `error` is what its execution ends with when the letter is purged."""
+    """A step that waits after its last attempt failed. If it is purged, the execution fails with `error`."""
 
     number: int
     kind: str  # dead_letter | pause
@@ -68,37 +69,40 @@ class DeadLetter(Struct, array_like=True, frozen=True):
     error: StepError
     errors: list[AttemptFailure]  # oldest first
     attempts: int  # since the start, or the last redrive
-    generation: int  # of the idempotency key: how often the step was redriven
+    generation: int  # number of redrives; part of the idempotency key
     at: float
     expires: float  # 0: never
     fingerprint: str
 
 
 class DeadLetterTotals(Struct, array_like=True):
-    """What has become of letters since the cluster began. `made` is also the last number given."""
+    """Lifetime counts of dead letters by outcome. `made` is also the last number assigned."""
 
     made: int = 0
     redriven: int = 0
     resolved: int = 0
     purged: int = 0
     expired: int = 0
-    dropped: int = 0  # their execution ended otherwise
+    dropped: int = 0  # their execution ended for another reason
     refused: int = 0  # there were `count_max` already
 
 
 def fingerprint_of(workflow: str, step: str, code: str, message: str) -> str:
-    """16 hex digits, the same for failures that are alike. `workflow`: its id, or the hash of one without."""
+    """Return 16 hex digits that are equal for similar failures.
+
+    `workflow` is the workflow's id, or its hash if it has no id.
+    """
     parts = "\0".join((workflow, step, code, normalize_error_text(message)))
     return hashlib.sha256(parts.encode("utf-8", "surrogatepass")).hexdigest()[:16]
 
 
 def letter_id(number: int) -> str:
-    """The public id."""
+    """Return the public id of a dead letter."""
     return f"dl-{number}"
 
 
 def number_of(id: str) -> int | None:
-    """Of a public id; None for what is none."""
+    """Return the number in a dead letter's public id, or None if the id is malformed."""
     digits = id[3:]
     if not id.startswith("dl-") or len(digits) > 18 or not (digits.isascii() and digits.isdigit()):
         return None
@@ -106,12 +110,12 @@ def number_of(id: str) -> int | None:
 
 
 def failure_of(error: StepError, attempt: int, at: float) -> AttemptFailure:
-    """An error as one of the last errors."""
+    """Convert an error to an entry of `DeadLetter.errors`."""
     return AttemptFailure(at, attempt, error.code, error.message[:MESSAGE_CHARS_MAX])
 
 
 class DeadLetters:
-    """Owner of the table."""
+    """The table of dead letters, with its indexes and totals."""
 
     __slots__ = ("_by_execution", "counts", "letters", "totals", "touched")
 
@@ -120,24 +124,24 @@ class DeadLetters:
         self.totals = DeadLetterTotals()
         self.counts: dict[tuple[str, str], int] = {}  # (kind, queue) -> how many there are
         self._by_execution: dict[str, dict[int, None]] = {}
-        self.touched: list[DeadLetter] = []  # by the batch under way; no part of the state
+        self.touched: list[DeadLetter] = []  # changed by the current batch; not replicated
 
     def __len__(self) -> int:
         return len(self.letters)
 
     def next_number(self) -> int:
-        """For the next letter; given once."""
+        """Allocate the number for a new dead letter."""
         self.totals.made += 1
         return self.totals.made
 
     def add(self, letter: DeadLetter) -> None:
-        """Keep a new letter."""
+        """Store a new dead letter."""
         self.letters[letter.number] = letter
         self.touched.append(letter)
         self._count(letter)
 
     def remove(self, number: int) -> DeadLetter:
-        """Take a letter out; the caller counts why."""
+        """Remove and return a dead letter. The caller updates `totals`."""
         letter = self.letters[number]
         del self.letters[number]
         self.touched.append(letter)
@@ -149,7 +153,7 @@ class DeadLetters:
         return letter
 
     def renew(self, letter: DeadLetter) -> None:
-        """In the place of the one with its number: its execution has migrated."""
+        """Replace the dead letter with the same number, after its execution has migrated."""
         self._uncount(self.letters[letter.number])
         self.add(letter)
 
@@ -160,25 +164,25 @@ class DeadLetters:
             del self.counts[key]
 
     def drop_execution(self, execution_id: str) -> None:
-        """The execution is over; so are its letters."""
+        """Remove the dead letters of an execution that has ended."""
         for number in list(self._by_execution.get(execution_id, ())):
             self.remove(number)
             self.totals.dropped += 1
 
     def of_execution(self, execution_id: str) -> Iterator[DeadLetter]:
-        """Oldest first. The table must not change meanwhile."""
+        """Iterate over an execution's dead letters, oldest first. The table must not change meanwhile."""
         return (self.letters[number] for number in self._by_execution.get(execution_id, ()))
 
     def has_any(self, execution_id: str) -> bool:
-        """Does a step of this execution wait as one?"""
+        """Return whether the execution has a dead letter."""
         return execution_id in self._by_execution
 
     def newest(self) -> Iterator[DeadLetter]:
-        """Newest first. The table must not change meanwhile."""
+        """Iterate over all dead letters, newest first. The table must not change meanwhile."""
         return reversed(self.letters.values())
 
     def stats(self) -> dict[str, Any]:
-        """For `/v1/status` and the metrics."""
+        """Return the counts for `/v1/status` and the metrics."""
         by_queue: dict[str, int] = {}
         paused = 0
         for (kind, queue), count in self.counts.items():
@@ -189,10 +193,10 @@ class DeadLetters:
         totals = {f"{name}_total": getattr(self.totals, name) for name in self.totals.__struct_fields__}
         return {"waiting": len(self) - paused, "paused": paused, "by_queue": by_queue, **totals}
 
-    # ---- the store -----------------------------------------------------------------------------------------
+    # ---- loading and indexes -------------------------------------------------------------------------------
 
     def rebuild_indexes(self) -> None:
-        """The rows are in."""
+        """Build the indexes after the rows have been loaded."""
         for letter in self.letters.values():
             self._count(letter)
 
@@ -202,7 +206,7 @@ class DeadLetters:
         self._by_execution.setdefault(letter.execution_id, {})[letter.number] = None
 
     def check_invariants(self) -> None:
-        """Raise AssertionError where a derived number disagrees with what it is derived from."""
+        """Raise `AssertionError` if an index or a count disagrees with the rows."""
         numbers = list(self.letters)
         assert numbers == sorted(numbers), "numbers ascend"
         assert not numbers or numbers[-1] <= self.totals.made

@@ -1,5 +1,7 @@
-"""Members of enumerations that every task comes by. In Python 3.11, to look one up in its class takes as long as three
-calls."""
+"""Enum members that every task uses, cached as module constants.
+
+In Python 3.11, looking up a member on its class costs as much as three function calls.
+"""
 
 from __future__ import annotations
 

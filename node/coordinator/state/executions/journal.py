@@ -1,7 +1,7 @@
-"""The history of an execution: compact entries while it lives, `ExecutionEvent`s when somebody reads.
+"""The history of an execution, stored as compact entries and expanded to `ExecutionEvent`s on reading.
 
-An entry is one transition; a reader sees one event per step in it. `seq` is the event's place in the expansion, which
-is a pure function of the entries and the plan: it counts from 1 without gaps, and never changes once it was seen.
+An entry records one transition, and expands to events for each step in it. `seq` is an event's position in the
+expansion, which is a pure function of the entries and the plan. It starts at 1, has no gaps, and never changes.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from node.values.encrypted_format import ENCRYPTED_TEXT_MARKER
 
 
 class EntryKind(IntEnum):
-    """What an entry records. Numbers are on disk: never reused, only added."""
+    """The type of a journal entry. The numbers are stored on disk, so never reuse one."""
 
     ACCEPTED = 1
     SCHEDULED = 2  # a segment became ready
     DONE = 3  # a segment completed
     SKIPPED = 4
-    WAITING = 5  # `text` says for what, `number` until when (0: no end)
+    WAITING = 5  # `text` is what it waits for, `number` the deadline (0: none)
     FIRED = 6
     SIGNALLED = 7  # `text` is the signal's name
     ATTEMPT_FAILED = 8  # another attempt follows; `number` is when
-    FAILED = 9  # a step failed for good
+    FAILED = 9  # a step failed permanently
     CANCELLING = 10  # `text` is the reason
     STOPPED = 11  # an attempt ended without a result because its execution is ending
     FINISHED = 12  # `text` is the final status
@@ -38,17 +38,17 @@ class EntryKind(IntEnum):
     OPERATION = 14  # what an operator did; `text` is JSON: {"event", "by", "reason", …}
     DEAD = 40  # a step waits as a dead letter; `text` is its id, `number` the duration
     REDRIVEN = (
-        41  # `text` is the id of the letter, `number` the new generation; negative: with an edited input
+        41  # `text` is the dead letter's id, `number` the new generation (negative if the input was edited)
     )
-    RESOLVED = 42  # a given value stands in for the outcome; `text` is the id of the letter
-    PURGED = 43  # `text` is the id of the letter, `number` 1: by its age
-    NO_LETTER = 44  # the policy asks for a dead letter, and there are too many; `number` is how many
+    RESOLVED = 42  # a supplied value replaces the outcome; `text` is the dead letter's id
+    PURGED = 43  # `text` is the dead letter's id; `number` is 1 if it expired
+    NO_LETTER = 44  # the dead-letter queue is full; `number` is its size
 
 
 Steps = tuple[tuple[int, str], ...]
-"""(number in the entry's timings, id) of each."""
+"""The steps of an entry, each as (key in the entry's timings, step id)."""
 Waits = tuple[tuple[int, float, float], ...]
-"""(stage, since, until) of each time that an attempt has waited for what no entry tells the end of."""
+"""An attempt's waits whose end no other entry records, each as (stage, since, until)."""
 MIGRATED: Final = "execution_migrated"
 
 
@@ -64,11 +64,11 @@ class JournalEntry(Struct, frozen=True, array_like=True, gc=False):
     error: StepError | None = None
     text: str | None = None
     number: float = 0.0
-    usage: bytes | None = None  # encoded: of the attempt that ended, and of its waits before
+    usage: bytes | None = None  # encoded usage of the ended attempt, including its earlier waits
     steps: Steps | None = (
-        None  # after a migration: whom it is about; `segment` is then the nearest one, or -1
+        None  # the entry's steps after a migration; `segment` is then the nearest one, or -1
     )
-    node: str | None = None  # that has run the attempt which ended; from feature level 13 on, as the next
+    node: str | None = None  # The node that ran the ended attempt. This and `waits` need feature level 13.
     waits: Waits | None = None
 
 
@@ -82,50 +82,53 @@ _NO_USAGE: Final[dict[str, Any]] = {}
 
 
 def timings_of(entry: JournalEntry) -> dict[int, tuple[int, int]]:
-    """Decoded timings of an entry, empty if it has none."""
+    """Return the decoded timings of an entry, or an empty dict."""
     return _decode_timings(entry.timings) if entry.timings is not None else {}
 
 
 def steps_of(entry: JournalEntry, plan: ControlPlan) -> Steps:
-    """Those that an entry is about. The plan need not have them: the execution may have migrated since."""
+    """Return the steps that an entry refers to. After a migration, the plan may no longer contain them."""
     if entry.steps is not None or entry.segment < 0:
         return entry.steps or ()
     return tuple([(step, plan.step_ids[step]) for step in plan.segments[entry.segment].steps])
 
 
 def operation_entry(at: float, /, event: str, *, path: tuple[int, ...] = (), **about: Any) -> JournalEntry:
-    """What an operator did. Empty texts are left out; `step` is the id of a step. What begins with _ is not shown."""
+    """Create an entry for an operator's action.
+
+    Empty values are omitted. `step` is a step id. Fields that start with `_` are hidden from readers.
+    """
     fields = {"event": event} | {name: value for name, value in about.items() if value not in ("", None)}
     return JournalEntry(EntryKind.OPERATION, at, path=path, text=_encode_about(fields).decode())
 
 
 def operation_of(entry: JournalEntry) -> dict[str, Any]:
-    """What `operation_entry` was given; a copy."""
+    """Return a copy of the fields that were passed to `operation_entry`."""
     return _decode_about(entry.text or "{}")
 
 
 def expand(entries: Sequence[JournalEntry], plan: ControlPlan) -> Iterator[ExecutionEvent]:
-    """Every event of these entries, oldest first, `seq` from 1."""
+    """Expand entries to events, oldest first, with `seq` starting at 1."""
     return JournalExpander(plan).feed(entries)
 
 
 class JournalExpander:
-    """Expands entries as they come; keeps only its place, so following a live execution costs what is new."""
+    """Expands entries incrementally, so that following a live execution processes only the new ones."""
 
     __slots__ = ("_ids", "_plan", "_seq", "entries_read")
 
     def __init__(self, plan: ControlPlan) -> None:
         self._plan = plan
-        self._ids: frozenset[str] | None = None  # of its steps; made when it is asked for
+        self._ids: frozenset[str] | None = None  # the plan's step ids, computed lazily
         self._seq = 0
         self.entries_read = 0
 
     def switch_plan(self, plan: ControlPlan) -> None:
-        """The execution has migrated: entries from here on are of this plan."""
+        """Use another plan for all further entries, after the execution has migrated."""
         self._plan, self._ids = plan, None
 
     def feed(self, entries: Sequence[JournalEntry]) -> Iterator[ExecutionEvent]:
-        """Events of `entries[self.entries_read:]`."""
+        """Yield the events of `entries[self.entries_read:]`."""
         while self.entries_read < len(entries):
             entry = entries[self.entries_read]
             self.entries_read += 1
@@ -178,7 +181,7 @@ class JournalExpander:
             yield self._event(entry, name, step=about_step, detail=about)
         elif kind >= EntryKind.DEAD:
             yield from self._dead_letter(entry)
-        # STOPPED says nothing to a reader beyond the execution's own end
+        # STOPPED yields no event, because the end of the execution implies it.
 
     def _dead_letter(self, entry: JournalEntry) -> Iterator[ExecutionEvent]:
         about: dict[str, Any] = {"dead_letter": entry.text}
@@ -212,7 +215,7 @@ class JournalExpander:
                 yield self._event(entry, "step_skipped", step=id)
 
     def _events_before_failure(self, entry: JournalEntry) -> Iterator[ExecutionEvent]:
-        """Steps of the same task as the one that has failed."""
+        """Yield the events of the other steps that ran in the same task as the failed step."""
         ids, failed = dict(steps_of(entry, self._plan)), self._failed_step(entry)
         for step, (start, duration) in sorted(timings_of(entry).items(), key=lambda item: item[1]):
             if step in ids and ids[step] != failed:
@@ -221,7 +224,7 @@ class JournalExpander:
     def _step_events(
         self, entry: JournalEntry, step: str, start: int, duration: int, usage: dict[str, Any] = _NO_USAGE
     ) -> Iterator[ExecutionEvent]:
-        """`usage`: of the whole task, told with the last step of it."""
+        """Yield a step's start and completion. `usage` covers the whole task, and is passed for its last step."""
         began = entry.at - entry.number + start / 1e6
         yield self._event(entry, "step_started", step=step, at=began)
         detail = {"duration_us": duration} | usage
@@ -262,8 +265,10 @@ class JournalExpander:
 
 
 def measured_usage(encoded: bytes | None) -> Usage | None:
-    """The usage of an entry or an attempt. None where no runner has told any: of a lost attempt the coordinator knows
-    only what it occupied."""
+    """Decode the usage of an entry or an attempt. Return None if no runner reported any.
+
+    For a lost attempt, the coordinator knows only the resources that it occupied.
+    """
     usage = None if encoded is None else decode_usage(encoded)
     return None if usage is None or (usage.occupied and usage == Usage(occupied=usage.occupied)) else usage
 
@@ -283,6 +288,9 @@ def _error_detail(error: StepError | None) -> dict[str, Any]:
 
 
 def format_step_error(error: StepError) -> str:
-    """The message, for people who see nothing else of the error. A sealed item would leave no room for it."""
+    """Return the error message with its location, for readers who see no other field of the error.
+
+    An encrypted loop item is omitted, because it would crowd out the message.
+    """
     item = f" ({error.item})" if error.item and ENCRYPTED_TEXT_MARKER not in error.item else ""
     return f"{error.place}{item}: {error.message}" if error.place else error.message

@@ -1,6 +1,7 @@
-"""A ControlPlan turned into the tables that the run rule walks.
+"""Lookup tables that the state machine derives from a `ControlPlan`.
 
-Built once per definition, shared by all its executions, never changed. Nothing here knows an execution.
+A `Program` is built once per definition and shared by all its executions. It holds no execution state. Only its caches
+and the leader's local estimates change afterwards.
 """
 
 from __future__ import annotations
@@ -15,17 +16,17 @@ _ONE_ATTEMPT: Final = RetryPolicy(max_attempts=1)
 _NOT_REPEATABLE: Final = frozenset({"approval", "sub_workflow", "wait_signal"})
 
 UNKNOWN_COST_S: Final = 60.0
-"""Of a segment that has not run yet: it may take long."""
+"""The estimated duration of a segment that has not run yet. It is high because the segment may be slow."""
 UNKNOWN_OCCUPIED_S: Final = 0.125
-"""What it is charged meanwhile."""
+"""The time that fair scheduling charges for a segment that has not run yet."""
 OVERHEAD_S: Final = 0.00005
-"""Of a task beside its steps."""
+"""The overhead of a task in addition to its steps."""
 _COST_DECAY: Final = 0.9
-"""Of the old cost when a task took less; one that took more counts at once."""
+"""The weight of the old estimate when a task was faster. A slower task replaces the estimate immediately."""
 
 
 class SlotRule(NamedTuple):
-    """`concurrency` of a step. `key`: index in `Program.keys`, -1: the step's own, under `name`."""
+    """A step's `concurrency` policy. `key` is an index in `Program.keys`, or -1 for the step's own key, `name`."""
 
     key: int
     name: str
@@ -36,7 +37,7 @@ class SlotRule(NamedTuple):
 
 
 class RateRule(NamedTuple):
-    """`rate` of a step: no window of `window_s` has more than `burst` beginnings."""
+    """A step's `rate` policy: at most `burst` starts in any window of `window_s`."""
 
     key: int
     name: str
@@ -46,7 +47,7 @@ class RateRule(NamedTuple):
 
 
 class ShareRule(NamedTuple):
-    """`fairness` of a step. `key` -1: the tenant."""
+    """A step's `fairness` policy. A `key` of -1 stands for the tenant."""
 
     key: int
     weight: float
@@ -68,7 +69,7 @@ def _item_key(text: str | None) -> str:
 
 
 class OutEdge(NamedTuple):
-    """An edge as its source sees it."""
+    """An outgoing edge of a segment."""
 
     number: int  # plan-wide
     target: int
@@ -77,7 +78,9 @@ class OutEdge(NamedTuple):
 
 
 class Program:
-    """Lookup tables of one plan. Segments are numbered plan-wide, `local` is a segment's place in its scope."""
+    """The lookup tables of one plan. Segments are numbered plan-wide, and `local` is a segment's index in
+    its scope.
+    """
 
     __slots__ = (
         "awaits",
@@ -129,7 +132,10 @@ class Program:
     )
 
     def __init__(self, plan: ControlPlan) -> None:
-        """Raises ValueError for a plan that contradicts itself (a fault of the compiler, found before it is logged)."""
+        """Build the tables.
+
+        Raises `ValueError` for an inconsistent plan. This catches a compiler bug before the plan enters the log.
+        """
         self.plan: Final = plan
         self.level: Final = plan.level
         self.segments: Final[tuple[SegmentPlan, ...]] = plan.segments
@@ -157,29 +163,33 @@ class Program:
         self.exhausted: Final = tuple(p.on_exhausted if p else "fail" for p in self.policies)
         self.keys: Final = key_expressions(plan)
         self.destinations: tuple[tuple[str, str] | None, ...] | None = None
-        """Where segments ask something outside (breakers.py); found when it is first asked for."""
+        """The external destination of each segment, for circuit breakers. It is computed lazily."""
         self._check(plan)
         self.reminders: Final = frozenset(
             body
             for body, at in self.loop_of.items()
             if plan.step_types[plan.segments[at].steps[0]] == "approval"
         )
-        """Bodies that run beside an open question, and are of no loop (run/asking.py)."""
+        """The bodies that run as reminders of an open approval, and not as loops
+        (node/coordinator/run/approvals/approval_requests.py).
+        """
         self.last_steps: Final = tuple(plan.step_ids[segment.steps[-1]] for segment in plan.segments)
         self.last_types: Final = tuple(plan.step_types[segment.steps[-1]] for segment in plan.segments)
         self.first_steps: Final = tuple(plan.step_ids[segment.steps[0]] for segment in plan.segments)
         self.has_effects: Final = tuple(self._has_effects(segment) for segment in plan.segments)
         """Whether each segment, or a step in its loop, writes, starts a child or receives a signal."""
         self.series: list[Any] = [None] * len(plan.segments)
-        """What the leader counts of each segment (figures.py)."""
+        """The leader's metric series for each segment."""
         self.costs_s: Final = [UNKNOWN_COST_S] * len(plan.segments)
-        """What a task of each segment is likely to take a worker, as this leader has seen it."""
+        """The estimated duration of each segment's tasks, from this leader's observations."""
         self.occupies_s: Final = [UNKNOWN_OCCUPIED_S] * len(plan.segments)
-        """The mean of what it keeps from others, as this leader has seen it: what shares are charged."""
+        """The mean time for which each segment's tasks occupy capacity, as this leader observed. Shares are charged
+        this.
+        """
         self.runs_python: Final[dict[int, bool]] = {}
-        """By segment, as far as the leader has looked: no part of the state."""
+        """The leader's cache of whether each segment runs Python code. It is not replicated."""
         self.awaits: Final = [False] * len(plan.segments)
-        """Those that only wait for something outside meanwhile, as far as is known."""
+        """Whether each segment is known to spend its time only waiting for I/O."""
         self.shares: Final = tuple(
             ShareRule(self._key(p.fairness.key), p.fairness.weight, _item_key(p.fairness.key))
             if p and p.fairness
@@ -192,7 +202,9 @@ class Program:
         )
         limit, rate = plan.concurrency, plan.rate
         self.workflow_concurrency: Final = self._slot_rule(limit, "") if limit else None
-        """Of whole executions (run/gate.py), as `pace`."""
+        """The concurrency limit of whole executions. node/coordinator/run/lifecycle/admission.py applies it and
+        `workflow_rate`.
+        """
         self.workflow_rate: Final = (
             RateRule(self._key(rate.key), "", rate.burst, rate.burst / rate.per_second) if rate else None
         )
@@ -225,7 +237,7 @@ class Program:
         flow_in = [0] * len(plan.segments)
         for edge in plan.edges:
             if self.scope_of[edge.source_segment] != self.scope_of[edge.target_segment]:
-                continue  # into or out of a body: the body starts when its loop says so
+                continue  # an edge into or out of a body, which its loop starts
             flow = edge.kind == "flow"
             out[edge.source_segment].append(
                 OutEdge(edge.index, edge.target_segment, flow, edge.live_by_default)
@@ -246,7 +258,7 @@ class Program:
         self.roots: Final = {scope: tuple(found) for scope, found in roots.items()}
 
     def record_duration(self, segment: int, took_s: float | None, *, is_io: bool = False) -> None:
-        """A task has taken so long; None: it has failed, which says nothing of the next one."""
+        """Update a segment's estimated duration. None means that the task failed, which resets the estimate."""
         known_s = self.costs_s[segment]
         cost_s = UNKNOWN_COST_S if took_s is None else took_s + OVERHEAD_S
         if cost_s < known_s != UNKNOWN_COST_S:
@@ -255,7 +267,7 @@ class Program:
         self.awaits[segment] = is_io
 
     def record_occupancy(self, segment: int, occupied_s: float) -> float:
-        """A task has kept its slot, or its size, for so long. The answer: what that counts."""
+        """Record how long a task occupied its slot or its resources, and return the time to charge."""
         occupied_s += OVERHEAD_S
         known_s = self.occupies_s[segment]
         self.occupies_s[segment] = occupied_s + (known_s - occupied_s) * _COST_DECAY * (
@@ -270,7 +282,7 @@ class Program:
         return any(self._has_effects(self.segments[each]) for each in inside)
 
     def _following(self, edges: list[OutEdge]) -> int | None:
-        """The segment that always runs when this one is done, if nothing else depends on it: as in a chain."""
+        """Return a segment's only successor if that always runs and depends on nothing else, as in a chain."""
         if len(edges) != 1:
             return None
         (edge,) = edges
@@ -278,9 +290,9 @@ class Program:
         return edge.target if is_certain else None
 
     def min_journal_entries(self, body: int) -> int:
-        """How many entries of the history one run of a body takes at least, when it does not fail."""
+        """Return the minimum number of journal entries of one successful run of a body."""
         entries, stack = self.scope_size.get(body, 0), list(self.roots.get(body, ()))
-        while stack:  # what certainly runs has two: that it was scheduled, and that it is done
+        while stack:  # a segment that always runs has two: scheduled and done
             entries += 1
             following = self.following[stack.pop()]
             if following is not None:
@@ -288,7 +300,7 @@ class Program:
         return entries
 
     def steps_in(self, body: int) -> list[str]:
-        """Ids of the steps of a loop's body, with those of loops inside."""
+        """Return the ids of the steps in a loop body, including nested loops."""
         found: list[str] = []
         for segment in [self.segments[index] for index in self.bodies[body].segments]:
             found += [self.plan.step_ids[step] for step in segment.steps]
@@ -305,11 +317,11 @@ class Program:
         return -1 if text is None or uses_item(text) else self.keys.index(text)
 
     def segment_of(self, step: int) -> int:
-        """The segment that a step is in."""
+        """Return the segment that contains a step."""
         return next(index for index, steps in enumerate(self.step_sets) if step in steps)
 
     def downstream_steps(self, step: int) -> set[int]:
-        """Steps of the same scope that follow this one, directly or not."""
+        """Return all steps in the same scope that are downstream of this one."""
         segment = self.segment_of(step)
         steps = self.segments[segment].steps
         found = set(steps[steps.index(step) + 1 :])
@@ -322,22 +334,24 @@ class Program:
         return found.union(*[self.segments[each].steps for each in seen])
 
     def body_result(self, body: int, outputs: dict[int, bytes]) -> bytes | None:
-        """The result of one run of a loop body, None when the step that would give it was skipped."""
+        """Return the result of one run of a loop body, or None if its result step was skipped."""
         plan = self.bodies[body]
         if plan.result_step is not None:
             return outputs.get(plan.result_step)
         return next((outputs[step] for step in plan.terminals if step in outputs), None)
 
     def final_output(self, outputs: dict[int, bytes]) -> bytes | None:
-        """Output of the first terminal that has one."""
+        """Return the output of the first terminal step that has one."""
         for step in self.terminals:
             if step in outputs:
                 return outputs[step]
         return None
 
     def editable_input_source(self, segment: int) -> int | str:
-        """What stands for the value that a segment's step gets: the step whose result that is, -1 for the loop's item;
-        or why there is no such single thing."""
+        """Return the step whose result is this segment's input, or -1 if the input is the loop item.
+
+        If there is no single value to edit, return the reason as a string.
+        """
         plan = self.segments[segment]
         if self.level == 1:
             return "at language level 1 a step sees more than its input"
@@ -359,7 +373,10 @@ class Program:
         return -1 if plan.scope else "it gets no value of another step"
 
     def breakpoint_input_source(self, step: int) -> int | str:
-        """As `edit_place`, for any step that is held at a breakpoint: its runner puts the value in that place."""
+        """Return the source of a step's input at a breakpoint, in the format of `editable_input_source`.
+
+        This works for any step of a segment, because the runner substitutes the value.
+        """
         if self.level == 1:
             return "at language level 1 a step sees more than its input"
         plan = self.segments[self.segment_of(step)]
@@ -379,7 +396,7 @@ class Program:
         return -1 if plan.scope else "it gets no value of another step"
 
     def cannot_resolve(self, segment: int, outputs: dict[int, bytes]) -> str | None:
-        """Why no value may stand in for the outcome of a segment's last step; None if one may."""
+        """Return why a supplied value cannot replace the outcome of a segment's last step, or None if it can."""
         plan = self.segments[segment]
         if any(
             edge.flow and not edge.live_by_default and edge.number not in plan.error_edges

@@ -1,7 +1,7 @@
-"""Recordings of executions as they leave `apply` and as they are kept: numbered moves, in parts.
+"""The format in which `apply` emits recordings and the store saves them: numbered events, grouped into parts.
 
-What a move is, `run/moves.py` says. They are no part of the replicated state: an execution only knows under which
-number its recording is kept, and how many moves that has. Field order is the format on disk.
+The events are defined in node/coordinator/run/recordings/recorded_events.py. They are not part of the replicated state:
+an execution stores only its recording's number and event count. Field order is the on-disk format.
 """
 
 from __future__ import annotations
@@ -17,14 +17,13 @@ from msgspec.structs import replace
 from node.coordinator.state.limits import Limits
 
 NumberedEvent = tuple[int, int, Struct]
-"""(recording, number of the move in it, the move). Numbers count from 0 without gaps, alike on every replica."""
+"""(recording, event number, event). Numbers start at 0, have no gaps, and are identical on every replica."""
 
 encode_recorded_events: Final = msgspec.msgpack.Encoder().encode
 
 
 class RecordingPart(Struct, frozen=True, array_like=True, gc=False):
-    """Moves of one recording that follow each other; it belongs to that execution. Voters cut at other places, and so
-    parts may overlap."""
+    """Consecutive events of one execution's recording. Parts may overlap, because voters split at different points."""
 
     recording: int
     first: int
@@ -33,8 +32,10 @@ class RecordingPart(Struct, frozen=True, array_like=True, gc=False):
 
 
 class RecordedRules(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
-    """What the run rule asks of the cluster's level and limits. These defaults are of the format: they stay when those
-    of the limits change."""
+    """The feature level and the limits that affect how an execution runs.
+
+    These defaults are part of the storage format. Do not change them when the defaults of `Limits` change.
+    """
 
     level: int
     journal_max: int = 200_000
@@ -47,13 +48,13 @@ class RecordedRules(Struct, frozen=True, array_like=True, omit_defaults=True, gc
     letters_keep_s: float = 30 * 86_400.0
 
     def limits(self) -> Limits:
-        """Those that it was made of, as far as they count."""
+        """Return a `Limits` with the recorded values, and defaults for all others."""
         limits = Limits(**{name: getattr(self, name) for name in _LIMIT_FIELDS})
         return replace(limits, dead_letters=replace(limits.dead_letters, keep_s=self.letters_keep_s))
 
     @property
     def checksum(self) -> int:
-        """By which an execution knows whether its recording has these."""
+        """The checksum with which an execution detects whether its recording already has these rules."""
         return crc32(encode_recorded_events(msgspec.structs.astuple(self)))
 
 
@@ -61,7 +62,7 @@ _LIMIT_FIELDS: Final = RecordedRules.__struct_fields__[1:-1]
 
 
 class RulesInForce(Struct, frozen=True):
-    """Computed once for each level and limits."""
+    """The cached `RecordedRules` and checksum for one feature level and set of limits."""
 
     level: int
     limits: Limits
@@ -70,14 +71,14 @@ class RulesInForce(Struct, frozen=True):
 
 
 def rules_in_force(level: int, limits: Limits) -> RulesInForce:
-    """Of a cluster."""
+    """Compute the rules to record for a cluster's feature level and limits."""
     taken = {name: getattr(limits, name) for name in _LIMIT_FIELDS}
     rules = RecordedRules(level, **taken, letters_keep_s=float(limits.dead_letters.keep_s))
     return RulesInForce(level, limits, rules, rules.checksum)
 
 
 def parts_of(numbered_events: Iterable[NumberedEvent]) -> list[RecordingPart]:
-    """One for each recording, and one more behind each gap."""
+    """Group events into one part per recording, starting another part after each gap."""
     runs: list[tuple[int, int, list[Struct]]] = []
     following: dict[int, tuple[int, list[Struct]]] = {}
     for recording, number, event in numbered_events:

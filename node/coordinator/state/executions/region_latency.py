@@ -1,8 +1,8 @@
-"""How long an execution has waited for other regions. Pure; from feature level 19 on.
+"""Computes how long an execution has waited for other regions. It changes no state. From feature level 19 on.
 
-The leader adds to each report what its attempt has waited (leader/placing.py). That travels as a meter of a name that
-no step can give, so the usage of an attempt in one region has not a byte more, and journals, recordings and every
-replica have it without a rule of their own. It is no meter to anybody else: see `metered`.
+The leader adds each attempt's wait to its report (node/coordinator/leader/scheduling/region_placement.py), as a meter
+with a name that no step can use. This adds no bytes within one region, and journals, recordings and replicas need no
+special handling. `Usage.metered` hides this meter from all other code.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from node.coordinator.state.state import Execution
 
 _METER_BYTES: Final = REGION_WAIT_METER.encode()
-"""An encoded usage without these bytes tells no wait."""
+"""The meter's encoded name. An encoded usage without these bytes contains no wait."""
 _LONG_JOURNAL: Final = 1000
-"""Entries of a journal; above it what was read of it is kept."""
+"""The number of entries above which a journal is read incrementally."""
 _CURSORS_MAX: Final = 32
 _ENDS: Final = frozenset(
     {
@@ -36,19 +36,21 @@ _ENDS: Final = frozenset(
 
 
 def region_wait_in(usage: Usage) -> int:
-    """Microseconds."""
+    """Return the cross-region wait in a usage, in microseconds."""
     return next((int(amount) for name, amount in usage.meters if name == REGION_WAIT_METER), 0)
 
 
 def with_region_wait(usage: Usage, microseconds: int) -> Usage:
-    """In place of what it has told."""
+    """Return the usage with its cross-region wait replaced."""
     wait_meter = ((REGION_WAIT_METER, float(microseconds)),) if microseconds else ()
     return replace(usage, meters=(*wait_meter, *usage.metered))
 
 
 def total_region_wait_us(x: Execution, plan: ControlPlan) -> int | None:
-    """Along the steps that it has taken longest for: of branches that run side by side, the one that ended last.
-    None: no entry of its journal tells a wait."""
+    """Return the cross-region wait along the execution's critical path, or None if the journal records none.
+
+    Among parallel branches, the one that ended last counts.
+    """
     journal = x.journal
     if len(journal) > _LONG_JOURNAL:
         return _incremental_wait_us(x, plan)
@@ -59,7 +61,7 @@ def total_region_wait_us(x: Execution, plan: ControlPlan) -> int | None:
 
 
 class _CriticalPath:
-    """The journal tells it by its order: a step is scheduled right behind the end that it has waited for last."""
+    """Follows the critical path by journal order: a step is scheduled right after its last dependency ends."""
 
     def __init__(self) -> None:
         self._so_far: dict[tuple[int, tuple[int, ...]], int] = {}  # by segment and loop path
@@ -69,10 +71,10 @@ class _CriticalPath:
         self._last = 0
 
     def advance(self, entries: list[JournalEntry], x: Execution, plan: ControlPlan) -> int:
-        """The wait at the end of these, which follow those that it has been given."""
+        """Process the next entries, and return the total wait at their end."""
         so_far, in_bodies, last = self._so_far, self._in_bodies, self._last
         for entry in entries:
-            if entry.segment < 0 or entry.at < x.created_at:  # the latter: of what it was forked from
+            if entry.segment < 0 or entry.at < x.created_at:  # older entries come from a fork's origin
                 continue
             key = entry.segment, entry.path
             if entry.kind == EntryKind.SCHEDULED:
@@ -92,19 +94,19 @@ class _CriticalPath:
 
 
 class _JournalCursor(NamedTuple):
-    """How far a long journal has been read. It keeps no entry, and so no value."""
+    """The read position in a long journal. It retains no entry, and therefore no value."""
 
     length: int
-    end: tuple[bytes, int, float]  # what tells that it is still that journal
+    end: tuple[bytes, int, float]  # verifies that the journal is still the same one
     path: _CriticalPath | None  # None: no wait so far
 
 
 _cursors: Final[dict[str, _JournalCursor]] = {}
-"""By execution; the one that was last asked for is the last."""
+"""An LRU cache of cursors by execution id, with the most recently used last."""
 
 
 def _incremental_wait_us(x: Execution, plan: ControlPlan) -> int | None:
-    """Whoever watches a long loop has only its new entries read: this runs on the node's loop."""
+    """Compute the wait of a long journal from only its new entries, because this runs on the node's event loop."""
     journal = x.journal
 
     def end_at(length: int) -> tuple[bytes, int, float]:

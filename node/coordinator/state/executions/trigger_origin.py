@@ -1,4 +1,4 @@
-"""What has started an execution that nobody asked for. run/starters.py has what follows from it."""
+"""Records which trigger started an execution. The related rules are in node/coordinator/run/lifecycle/triggers.py."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ from msgspec import Struct
 
 
 class TriggerOrigin(Struct, array_like=True, frozen=True):
-    """What has started an execution. `most` of the `key` may be under way at once."""
+    """The trigger that started an execution. At most `most` executions with the same `key` run at once."""
 
     table: str
-    name: str  # of the row, in the tenant of the execution
-    time: float  # the moment that it was started for
-    since: float  # it covers the time from then on
+    name: str  # name of the trigger's row, in the execution's tenant
+    time: float  # the scheduled time
+    since: float  # start of the interval that the run covers
     key: str
     most: int
     on_full: str
-    late: float = 0.0  # wall time from which it is late; 0: never
-    batch: str = ""  # of several that belong together
-    line: int = 0  # where its table has recorded the start
-    by: str = ""  # who asked for it; "": nobody
-    delivery: str = ""  # what was sent from outside to start it
+    late: float = 0.0  # wall-clock time from which the run is late; 0: never
+    batch: str = ""  # groups related runs
+    line: int = 0  # `line` of the trigger's record of this start
+    by: str = ""  # who requested the run, if anyone
+    delivery: str = ""  # the external delivery that started it
     is_backlog: bool = False  # The run was delayed because its trigger was paused. From feature level 20 on.

@@ -1,10 +1,11 @@
-"""Circuit breakers: when calls to a destination mostly fail or are slow, no more are made for a while.
+"""Circuit breakers, which suspend calls to a destination when most of them fail or are slow.
 
-A breaker is for one (tenant, step type, destination). What a leader counts is a `Window`, volatile; that a breaker is
-open, half-open or forced is a row of the replicated state, and so is which attempts it holds: those in the stage
-BREAKER, whose index `Breakers` is made anew when a store is loaded. A closed breaker has no row, unless it is forced.
+There is one breaker per (tenant, step type, destination). The leader counts calls in a `CallWindow`, which is not
+replicated. An open, half-open or forced breaker has a row in the replicated state; other breakers have none. Blocked
+attempts are in `Stage.BREAKER`, and their index in `Breakers` is rebuilt when a store is loaded.
 
-Pure: time is an argument. Read first: `Window.verdict`, then leader/guard.py. docs/adr/0014-breakers.md says why.
+This module is pure: the time is an argument. Read `CallWindow.reason_to_open` first, then
+node/coordinator/leader/scheduling/breaker_controller.py. The rationale is in docs/adr/0014-breakers.md.
 """
 
 from __future__ import annotations
@@ -34,33 +35,31 @@ AUTO: Final = "auto"
 BUCKETS: Final = 10
 DESTINATION_CHARS_MAX: Final = 300
 released_max: Final = 1_000
-"""Attempts that one command lets go on: some 20 ms of applying."""
+"""The maximum number of attempts that one command releases. Applying them takes about 20 ms."""
 
 ParkedAttempt = tuple[int, int, tuple[int, ...], str]
-"""(number of the execution, segment, loop path, execution id): in this order they go on."""
+"""(execution number, segment, loop path, execution id). Attempts are released in this sort order."""
 
 
 class Breaker(Struct, frozen=True, array_like=True):
-    """A breaker that is not simply closed. Times are cluster time."""
+    """A breaker that is open, half-open or forced. Times are cluster time."""
 
     id: str
     tenant: str
     step_type: str
     destination: str
-    state: BreakerState  # closed: then it is forced
+    state: BreakerState  # `closed` only if forced
     since: float
-    until: float = (
-        0.0  # open: when it is probed; half-open: when a probe without an answer is given up; 0: never
-    )
-    open_s: float = 0.0  # of this time open; the next one is longer
+    until: float = 0.0  # open: time of the next probe; half-open: the probe's deadline; 0: never
+    open_s: float = 0.0  # length of this open period; the next one is longer
     reason: str = ""
     forced: bool = False
     by: str = ""
-    claimed_by: str = ""  # who else they said to be
+    claimed_by: str = ""  # an unverified name that the operator gave
 
 
 class BreakerName(Struct, frozen=True):
-    """What a breaker is for."""
+    """The tenant, step type and destination that identify a breaker."""
 
     tenant: str
     step_type: str
@@ -68,13 +67,13 @@ class BreakerName(Struct, frozen=True):
 
     @property
     def id(self) -> str:
-        """Sixteen hex digits; the same on every node."""
+        """The breaker's id: 16 hex digits, identical on every node."""
         text = "\0".join((self.tenant, self.step_type, self.destination))
         return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
 class Breakers:
-    """The replicated part: rows, and the index of the attempts that they hold."""
+    """The replicated breaker rows, and an index of the attempts that they block."""
 
     __slots__ = ("parked", "rows")
 
@@ -83,22 +82,22 @@ class Breakers:
         self.parked: dict[str, list[ParkedAttempt]] = {}  # ascending
 
     def put(self, row: Breaker, count_max: int) -> None:
-        """Raises Refusal when there are too many."""
+        """Store a row. Raises `Refusal` if there are too many."""
         if row.id not in self.rows and len(self.rows) >= count_max:
             raise Refusal("overloaded", f"{len(self.rows)} breakers are not closed", "breakers_max")
         self.rows[row.id] = row
 
     def is_blocking(self, id: str) -> bool:
-        """Is what goes there to wait?"""
+        """Return whether attempts for this breaker's destination must wait."""
         row = self.rows.get(id)
         return row is not None and row.state != CLOSED
 
     def park(self, id: str, attempt: ParkedAttempt) -> None:
-        """This attempt waits for the breaker."""
+        """Add an attempt to the breaker's queue."""
         insort(self.parked.setdefault(id, []), attempt)
 
     def unpark(self, id: str, attempt: ParkedAttempt) -> None:
-        """It does not wait any more."""
+        """Remove an attempt from the breaker's queue."""
         queue = self.parked[id]
         index = bisect_left(queue, attempt)
         assert queue[index] == attempt, "who waits is in the index"
@@ -107,7 +106,7 @@ class Breakers:
             del self.parked[id]
 
     def count(self, id: str) -> int:
-        """How many wait."""
+        """Return the number of attempts that wait for the breaker."""
         return len(self.parked.get(id, ()))
 
 
@@ -119,7 +118,7 @@ BREAKERS: Final = Table(
 def row_after_transition(
     row: Breaker | None, name: BreakerName, to: BreakerState, now: float, for_s: float, reason: str
 ) -> Breaker | None:
-    """The row after a change that the leader has asked for; None: it is closed."""
+    """Return the row after a transition that the leader requested, or None if the breaker is now closed."""
     if to == CLOSED:
         return None
     open_s = for_s if to == OPEN or row is None else row.open_s
@@ -138,7 +137,10 @@ def row_after_override(
     reason: str,
     claimed_by: str = "",
 ) -> Breaker | None:
-    """The row after an operator's word. `auto`: what was forced open is probed at once; None: it is closed."""
+    """Return the row after an operator's override, or None if the breaker is closed and not forced.
+
+    With `auto`, a breaker that was forced open is probed immediately.
+    """
     if to == AUTO:
         if row is None or row.state == CLOSED:
             return None
@@ -160,11 +162,11 @@ def row_after_override(
     )
 
 
-# ---- what a leader counts --------------------------------------------------------------------------------------
+# ---- call statistics on the leader -------------------------------------------------------------------------
 
 
 class BreakerRules(Struct, frozen=True, kw_only=True):
-    """When a breaker opens, and for how long."""
+    """The thresholds at which a breaker opens, and the time that it stays open."""
 
     window_s: float
     calls_min: int
@@ -178,7 +180,7 @@ class BreakerRules(Struct, frozen=True, kw_only=True):
 
 
 class CallWindow:
-    """Calls of the last `window_s`, in ten buckets: counts, so its size is fixed."""
+    """Counts the calls of the last `window_s` seconds in ten buckets, using constant memory."""
 
     __slots__ = ("_buckets", "_spans", "_width")
 
@@ -188,7 +190,7 @@ class CallWindow:
         self._buckets = [[0, 0, 0] for _ in range(BUCKETS)]
 
     def add(self, now: float, *, failed: bool, slow: bool) -> None:
-        """One call has ended."""
+        """Count a finished call."""
         span = int(now / self._width)
         index = span % BUCKETS
         if self._spans[index] != span:
@@ -200,7 +202,7 @@ class CallWindow:
         bucket[2] += slow
 
     def counts(self, now: float) -> tuple[int, int, int]:
-        """(calls, failed, slow)."""
+        """Return the numbers of (all, failed, slow) calls in the window."""
         oldest = int(now / self._width) - BUCKETS + 1
         live = [
             bucket for of, bucket in zip(self._spans, self._buckets, strict=True) if of >= oldest and of >= 0
@@ -208,7 +210,7 @@ class CallWindow:
         return sum(b[0] for b in live), sum(b[1] for b in live), sum(b[2] for b in live)
 
     def reason_to_open(self, now: float, rules: BreakerRules) -> str:
-        """Why it should open; "" when it should not."""
+        """Return why the breaker should open, or "" if it should not."""
         calls, failures, slow = self.counts(now)
         if calls < rules.calls_min:
             return ""
@@ -220,7 +222,7 @@ class CallWindow:
 
 
 class CallWindows:
-    """One for each name, the least recently used ones forgotten."""
+    """An LRU cache with one `CallWindow` per breaker."""
 
     def __init__(self, window_s: float, count_max: int) -> None:
         self._window_s = window_s
@@ -228,7 +230,7 @@ class CallWindows:
         self._windows: OrderedDict[BreakerName, CallWindow] = OrderedDict()
 
     def get_or_create(self, name: BreakerName) -> CallWindow:
-        """Made when there is none."""
+        """Return the breaker's window, creating it if necessary."""
         window = self._windows.get(name)
         if window is None:
             if len(self._windows) >= self._count_max:
@@ -239,29 +241,29 @@ class CallWindows:
         return window
 
     def items(self) -> list[tuple[BreakerName, CallWindow]]:
-        """All of them."""
+        """Return all (name, window) pairs."""
         return list(self._windows.items())
 
     def forget(self, name: BreakerName) -> None:
-        """Count anew."""
+        """Reset the counts of one breaker."""
         self._windows.pop(name, None)
 
     def clear(self) -> None:
-        """Count everything anew."""
+        """Reset the counts of all breakers."""
         self._windows.clear()
 
 
-# ---- what a call has told --------------------------------------------------------------------------------------
+# ---- call outcomes -----------------------------------------------------------------------------------------
 
 FAILED: Final = "failed"
 ANSWERED: Final = "answered"
 NOT_CALLED: Final = "nothing"
 _OUTAGE_CODES: Final = frozenset({"connection_failed", "unavailable", "rate_limited"})
-"""Codes by which a package's step says that its destination gives no service."""
+"""The error codes with which a package step reports that its destination is unavailable."""
 
 
 def classify_outcome(step_type: str, error: StepError | None, node: str, *, of_package: bool = False) -> str:
-    """What an attempt says about its destination: it failed, it answered, or nothing (it was not asked)."""
+    """Return what an attempt shows about its destination: `FAILED`, `ANSWERED` or `NOT_CALLED`."""
     if error is None:
         return ANSWERED
     if error.node is not None and error.node != node:
@@ -276,24 +278,23 @@ def classify_outcome(step_type: str, error: StepError | None, node: str, *, of_p
         return ANSWERED
     if error.code.startswith("http_") or error.code == "no_http_client":
         return NOT_CALLED
-    if error.retryable and any(
-        text in error.message for text in NO_RESPONSE_PHRASES
-    ):  # of level 1, which has no codes
+    # language version 1 has no error codes
+    if error.retryable and any(text in error.message for text in NO_RESPONSE_PHRASES):
         return FAILED
     return ANSWERED if any(text in error.message for text in BAD_RESPONSE_PHRASES) else NOT_CALLED
 
 
 def step_duration_s(result: SegmentResult, step: int) -> float:
-    """How long the step itself took, 0 when that is not known."""
+    """Return the duration of the step itself, or 0 if it is unknown."""
     timing = result.timings.get(step)
     return timing[1] / 1e6 if timing is not None else 0.0
 
 
-# ---- where a step goes -----------------------------------------------------------------------------------------
+# ---- step destinations -------------------------------------------------------------------------------------
 
 
 def destinations(payload: bytes, plan: ControlPlan) -> tuple[tuple[str, str] | None, ...]:
-    """(type, destination) of each segment's last step, None where nothing outside is asked."""
+    """Return (type, destination) for each segment's last step, or None for a step that calls nothing external."""
     data: dict[str, Any] | None = None
     found: list[tuple[str, str] | None] = []
     nodes = (
@@ -321,7 +322,9 @@ def destinations(payload: bytes, plan: ControlPlan) -> tuple[tuple[str, str] | N
 
 
 def _label_destination(payload: bytes) -> str:
-    """The node labels of a workflow: new code that hangs must not hold the steps of the old."""
+    """Return the workflow's node labels as a destination, so that hanging new code cannot block the old
+    code's steps.
+    """
     try:
         labels = effective_labels(json.loads(payload))
     except (ValueError, AttributeError):
@@ -338,14 +341,14 @@ def _data_of_steps(payload: bytes) -> dict[str, Any]:
 
 
 def _connection_destination(kind: str, data: object) -> str:
-    """One database that is down must not hold the steps for another."""
+    """Return the step's connection as a destination, so that one database outage does not block other databases."""
     given = data.get("args") if kind == "task" and isinstance(data, dict) else data
     name = given.get("connection") if isinstance(given, dict) else None
     return f"connection:{name}"[:DESTINATION_CHARS_MAX] if isinstance(name, str) else ""
 
 
 def _http_destination(data: object) -> str:
-    """Where an http step goes, as far as its text says; "" when an expression decides."""
+    """Return the destination that an HTTP step's definition names, or "" if it depends on an expression."""
     if not isinstance(data, dict):
         return ""
     client = data.get("client")

@@ -1,10 +1,10 @@
-"""State that executions share by key: the cache, and the reservations of rate limiters. Per tenant, bounded.
+"""State that a tenant's executions share by key: the cache and the reservations of rate limiters.
 
-Part of the replicated state: the same calls in the same order give the same tables on every replica. Entries end by
-cluster time, a bounded number with each batch; a reader never sees one that has ended.
+The tables are replicated, and all methods are deterministic. Entries expire by cluster time. Each batch removes a
+bounded number of them, but a reader never sees an expired one.
 
-Act when full: a cache that is full for its tenant refuses (`KeyedFull`, a retryable failure of the step); so does a
-rate limiter. Nothing is dropped before its time.
+Nothing is evicted early. A full cache or rate limiter raises `KeyedLimitExceeded`, which is a retryable failure of the
+step.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from node.coordinator.state.tables import Rows, Table
 Key = tuple[str, str]  # (tenant, key)
 
 EXPIRED_PER_BATCH_MAX: Final = 256
-"""Bounds the time that ended entries add to one apply; what is left over goes with the next one."""
+"""The maximum number of expired entries that one batch removes. Later batches remove the rest."""
 CACHE_ENTRY_BYTES: Final = 100
-"""Counted for an entry beside its key and value, so that many tiny ones are bounded too."""
+"""The overhead that is counted for each entry, so that the size limit also covers many tiny entries."""
 
 
 class KeyedLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Bounds of what executions share by key; replicated, as they decide inside `apply`."""
+    """Limits of the cache and of rate limiters. They are replicated because `apply` enforces them."""
 
     cache_keys_max: int = 100_000
     """Maximum cache keys per tenant. A step that adds another fails with `limit_exceeded`."""
@@ -48,22 +48,22 @@ class KeyedLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class CachedValue(Struct, array_like=True, frozen=True, gc=False):
-    """A value of the cache, until a moment of cluster time."""
+    """A cached value and its expiry, in cluster time."""
 
     value: bytes
     ends: float
 
 
 class RateReservations(Struct, array_like=True):
-    """Slots of a rate limiter, ascending: of the last window as many as can count, and those reserved ahead."""
+    """The slot times of a rate limiter, ascending: past ones that can still count, and future reservations."""
 
     slots: list[float]
-    window_s: float  # the longest that was asked for
+    window_s: float  # the longest window requested
     ends: float  # when the last slot has left its window
 
 
 class KeyedLimitExceeded(Exception):
-    """A bound was met; `limit` names it."""
+    """Raised when a cache or rate limiter exceeds the limit named in `limit`."""
 
     def __init__(self, limit: str, message: str) -> None:
         super().__init__(f"{message} (limit {limit})")
@@ -71,7 +71,7 @@ class KeyedLimitExceeded(Exception):
 
 
 class KeyedState:
-    """Owner of both tables."""
+    """Holds the cache and the rate limiters."""
 
     __slots__ = (
         "_due",
@@ -95,12 +95,12 @@ class KeyedState:
     # ---- the cache -----------------------------------------------------------------------------------------
 
     def get(self, key: Key, now: float) -> bytes | None:
-        """The value under a key, None without one."""
+        """Return the cached value, or None if it is missing or has expired."""
         found = self.cache.get(key)
         return found.value if found is not None and found.ends > now else None
 
     def set(self, key: Key, value: bytes, ttl_s: float, now: float, limits: KeyedLimits) -> None:
-        """Keep a value for `ttl_s`. Raises KeyedFull."""
+        """Cache a value for `ttl_s` seconds. Raises `KeyedLimitExceeded`."""
         tenant = key[0]
         _check_key(key, limits)
         if len(value) > limits.cache_value_bytes_max:
@@ -127,7 +127,7 @@ class KeyedState:
         self._set_due(ends, 0, key)
 
     def delete(self, key: Key, now: float) -> bool:
-        """Forget a key; whether there was a value."""
+        """Delete a key, and return whether it had a value."""
         found = self.get(key, now) is not None
         if key in self.cache:
             self._drop_cached(key)
@@ -152,9 +152,9 @@ class KeyedState:
     # ---- rates ---------------------------------------------------------------------------------------------
 
     def reserve(self, key: Key, count: int, window_s: float, now: float, limits: KeyedLimits) -> float:
-        """The next moment at which no window of `window_s` has more than `count` slots; it is taken.
+        """Reserve and return the earliest time at which no window of `window_s` has more than `count` slots.
 
-        Slots of one key are given in the order in which they are asked for. Raises KeyedFull.
+        The slots of one key are assigned in request order. Raises `KeyedLimitExceeded`.
         """
         _check_key(key, limits)
         if count > limits.rate_count_max:
@@ -168,7 +168,7 @@ class KeyedState:
             rate = self.rates[key] = RateReservations([], window_s, 0.0)
             self.rate_counts[key[0]] = in_use + 1
         rate.window_s = max(rate.window_s, window_s)
-        self.rates.changed[key] = None  # also when there is no slot: the window stays
+        self.rates.changed[key] = None  # the window is stored even if no slot is granted
         slots = rate.slots
         if len(slots) >= limits.rate_ahead_max and slots[-limits.rate_ahead_max] > now:
             raise KeyedLimitExceeded(
@@ -188,22 +188,23 @@ class KeyedState:
         return slot
 
     def cancel_reservation(self, key: Key, since: float, window_s: float, now: float) -> None:
-        """A slot that was taken at `since` or later has not been used. The earliest that it can be is free again."""
+        """Free an unused slot that was reserved at or after `since`. The earliest candidate is freed."""
         rate = self.rates.get(key)
-        if rate is not None and since > now - window_s:  # else it may be forgotten, and another one would go
+        # An older slot may have been dropped already, so the wrong one would be freed.
+        if rate is not None and since > now - window_s:
             at = bisect_left(rate.slots, since)
             if at < len(rate.slots) and rate.slots[at] <= now:
                 del rate.slots[at]
                 self.rates.changed[key] = None
 
     def is_temporarily_full(self, key: Key, now: float, limits: KeyedLimits) -> bool:
-        """Would `reserve` raise now, and not once some time has gone by?"""
+        """Return whether `reserve` would raise now, but could succeed later."""
         rate = self.rates.get(key)
         if rate is None:
             return self.rate_counts.get(key[0], 0) >= limits.rate_keys_max
         return len(rate.slots) >= limits.rate_ahead_max and rate.slots[-limits.rate_ahead_max] > now
 
-    # ---- time ----------------------------------------------------------------------------------------------
+    # ---- expiry --------------------------------------------------------------------------------------------
 
     def _set_due(self, ends: float, kind: int, key: Key) -> None:
         heapq.heappush(self._due, (ends, kind, key))
@@ -216,13 +217,13 @@ class KeyedState:
         heapq.heapify(self._due)
 
     def expire(self, now: float) -> None:
-        """Forget what has ended, a bounded number of entries."""
+        """Remove a bounded number of expired entries."""
         left = EXPIRED_PER_BATCH_MAX
         while self._due and left and self._due[0][0] <= now:
             ends, kind, key = heapq.heappop(self._due)
             entry = self.rates.get(key) if kind else self.cache.get(key)
             if entry is None or entry.ends != ends:
-                continue  # outdated: it was set again, or is gone; other replicas may not have this line
+                continue  # A stale heap entry is not counted, because other replicas may not have it.
             left -= 1
             if kind:
                 del self.rates[key]
@@ -232,10 +233,10 @@ class KeyedState:
             else:
                 self._drop_cached(key)
 
-    # ---- the store -----------------------------------------------------------------------------------------
+    # ---- loading and invariants ----------------------------------------------------------------------------
 
     def rebuild_indexes(self) -> None:
-        """The rows are in: count them, and note when they end."""
+        """Build the counts and the expiry heap after the rows have been loaded."""
         for key in self.cache:
             self._count(key)
         for tenant, _ in self.rates:
@@ -243,7 +244,7 @@ class KeyedState:
         self._rebuild_due()
 
     def check_invariants(self) -> None:
-        """Raise AssertionError where a derived number disagrees with what it is derived from."""
+        """Raise `AssertionError` if a count or the expiry heap disagrees with the rows."""
         counts: dict[str, int] = {}
         sizes: dict[str, int] = {}
         for key, entry in self.cache.items():

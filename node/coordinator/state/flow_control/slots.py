@@ -1,12 +1,11 @@
-"""Concurrency by key: who holds a slot, and who waits for one.
+"""An index of the holders of concurrency slots, and of the steps that wait for one, by key.
 
-A step with `concurrency` in its policy holds a slot from the moment that it may be handed out until it has ended, or
-has failed and waits to be tried again. Nothing is counted: a step holds a slot because of the stage that its attempt
-has in the replicated state. What is here is an index of that. At the end of a batch it is brought up to the stages
-where these have changed; `check_invariants` compares it with all of them. So no slot leaks, whatever happens to a
-worker, a leader or a store.
+A step with a `concurrency` policy holds a slot from when it may be dispatched until it ends or waits for a retry. There
+is no stored counter: whether a step holds a slot follows from the stage of its attempt in the replicated state. So no
+failure of a worker, a leader or a store can leak a slot. The index is updated for the changed stages at the end of each
+batch, and `check_invariants` compares it with all stages.
 
-Those that wait are let in at the end of a batch: higher priority first, then who has waited longest.
+Waiters are admitted at the end of a batch, by priority and then by waiting time.
 
 A holder lends its slot to a descendant that needs the same key, because each would otherwise wait for the other. The
 holders of one key therefore form a forest, and each leaf uses one slot. The ancestors of a step are the loops around
@@ -29,23 +28,23 @@ if TYPE_CHECKING:
 
 SlotKey = tuple[str, str]  # (tenant, key)
 Holder = tuple[int, int, tuple[int, ...], str]
-"""(number of the execution, segment, loop path, execution id): in this order a slot is older."""
+"""(execution number, segment, loop path, execution id). The oldest holder sorts first."""
 Waiter = tuple[int, float, int, int, tuple[int, ...], str]
-"""(-priority, waiting since, number of the execution, segment, loop path, execution id): the least is next."""
+"""(-priority, waiting since, execution number, segment, loop path, execution id). The next waiter sorts first."""
 
 SlotLocation = tuple[int, tuple[int, ...]]
-"""(segment, loop path): a place in an execution."""
+"""A location in an execution: (segment, loop path)."""
 Owner = tuple[str, str | int, tuple[int, ...]]
 """Identifies a step or an execution that can hold a slot: (execution ID, step ID or WHOLE or TURN, loop path)."""
 
 WAITS_AT_GATE: Final = 1
-"""`state.Gate.SLOT`."""
+"""The value of `Gate.SLOT`."""
 WAITS_FOR_TURN: Final = 3
-"""`state.Gate.TURN`; there, and at those with higher numbers, it has not reached the gate of its workflow."""
+"""The value of `Gate.TURN`. At this value and above, an execution has not reached its workflow's limit yet."""
 WHOLE: Final = -1
-"""Segment of the execution itself, for a limit of its workflow."""
+"""The pseudo-segment with which a whole execution claims a slot of its workflow's limit."""
 TURN: Final = -2
-"""The same for a limit of what has started it."""
+"""The pseudo-segment with which a whole execution claims a slot of its trigger's limit."""
 _WHOLE: Final[SlotLocation] = (WHOLE, ())
 _TURN: Final[SlotLocation] = (TURN, ())
 _Claim = tuple[SlotKey, Holder | None, Waiter | None]
@@ -86,7 +85,7 @@ def owners_in(ancestors: Sequence[Ancestor] | None) -> list[Owner]:
 
 
 def lineage_of(x: Execution, program: Program, location: SlotLocation) -> list[Owner]:
-    """Return the owner at this spot, followed by the ancestors that can lend it a slot, nearest first."""
+    """Return the owner at this location, followed by the ancestors that can lend it a slot, nearest first."""
     segment, path = location
     owners: list[Owner] = [(x.id, segment if segment < 0 else program.last_steps[segment], path)]
     if segment >= 0:
@@ -101,7 +100,7 @@ def lineage_of(x: Execution, program: Program, location: SlotLocation) -> list[O
 
 
 class SlotQueuePosition(NamedTuple):
-    """Where a waiting step stands: for people."""
+    """The queue position of a step that waits for a slot, for display."""
 
     key: str
     most: int
@@ -122,7 +121,7 @@ def key_value(x: Execution, scope: Scope, rule: SlotRule | RateRule | ShareRule)
 
 
 def slot_key(x: Execution, scope: Scope, rule: SlotRule | RateRule) -> SlotKey:
-    """The key that a step of this execution competes under."""
+    """Return the key under which a step of this execution is limited."""
     key = key_value(x, scope, rule)
     if key is None:
         return (x.tenant, f"{x.workflow_id}/{rule.name}")
@@ -142,15 +141,18 @@ def _scoped(key: str, rule: SlotRule | RateRule, workflow_id: str, plan: bytes) 
 def execution_limit_key(
     rule: SlotRule | RateRule, program: Program, tenant: str, workflow_id: str, keys: list[str] | None
 ) -> SlotKey:
-    """The key that an execution competes under as a whole: without one of its own all of its workflow's do."""
+    """Return the key under which a whole execution is limited. By default, all executions of a workflow share one."""
     if rule.key < 0 or keys is None:
         return (tenant, f"{workflow_name(workflow_id, program.plan.hash)}/")
     return (tenant, _scoped(keys[rule.key], rule, workflow_id, program.plan.hash))
 
 
 def workflow_slot_key(x: Execution, program: Program) -> SlotKey | None:
-    """The key that it needs a slot of before its first step; None without such a limit, or where it has its turn by the
-    same key: it would wait for itself."""
+    """Return the key of the slot that an execution needs before its first step.
+
+    Return None if its workflow has no such limit. Also return None if its trigger uses the same key, because it would
+    then wait for itself.
+    """
     rule = program.workflow_concurrency
     if rule is None:
         return None
@@ -159,14 +161,14 @@ def workflow_slot_key(x: Execution, program: Program) -> SlotKey | None:
 
 
 def rule_at(x: Execution, program: Program, segment: int) -> SlotRule | TriggerOrigin | None:
-    """By which a step, or the execution as a whole, needs a slot."""
+    """Return the rule that requires a slot for a step, or for the whole execution."""
     if segment >= 0:
         return program.slots[segment]
     return x.starter if segment == TURN else program.workflow_concurrency
 
 
 def slot_locations(x: Execution) -> list[SlotLocation]:
-    """Every place at which it may hold a slot or wait for one."""
+    """Return the locations of all attempts, each of which may hold or wait for a slot."""
     scopes = (x, *(x.scopes or {}).values())
     return [(segment, scope.path) for scope in scopes for segment in scope.attempts]
 
@@ -174,7 +176,7 @@ def slot_locations(x: Execution) -> list[SlotLocation]:
 def _claim_at(
     x: Execution, program: Program, location: SlotLocation, holding: Collection[int], waiting: int
 ) -> _Claim | None:
-    """The slot that it holds or waits for there, from the stage of the attempt."""
+    """Return the slot that the execution holds or waits for at a location, derived from the attempt's stage."""
     segment, path = location
     if segment == TURN:
         starter = x.starter
@@ -251,7 +253,7 @@ _EMPTY_FOREST: Final = LendingForest()
 
 
 class SlotIndex:
-    """The index. Owned by the state; changed at the end of a batch."""
+    """The index of slot holders and waiters. It belongs to `State`, and is updated at the end of a batch."""
 
     __slots__ = ("_claims", "_forests", "_waited_for", "holders", "waiters")
 
@@ -259,9 +261,8 @@ class SlotIndex:
         self.holders: dict[SlotKey, list[Holder]] = {}  # ascending
         self.waiters: dict[SlotKey, list[Waiter]] = {}  # ascending
         self._forests: dict[SlotKey, LendingForest] = {}
-        self._claims: dict[
-            str, dict[SlotLocation, tuple[_Claim, list[Owner]]]
-        ] = {}  # claims with their lineages
+        # claims with their lineages
+        self._claims: dict[str, dict[SlotLocation, tuple[_Claim, list[Owner]]]] = {}
         self._waited_for: dict[str, dict[SlotKey, int]] = {}  # waiters in an execution and its descendants
 
     def refresh(
@@ -272,10 +273,9 @@ class SlotIndex:
         holding: Collection[int],
         waiting: int,
     ) -> set[SlotKey]:
-        """Bring the index up to the stages that attempts have at these places; an execution that has ended holds and
-        waits for nothing. The keys of which something has changed.
+        """Update the index from the stages at these locations, and return the keys that changed.
 
-        The cost is that of the places, not of all that wait.
+        An ended execution loses all its claims. The cost depends on the number of locations, not of waiters.
         """
         if x.status:
             return self.forget(x.id)
@@ -320,9 +320,9 @@ class SlotIndex:
         return found[0] if found is not None else (None, None, None)
 
     def holds(self, x: Execution, segment: int, path: tuple[int, ...]) -> bool:
-        """Has this step had a slot since before this batch?"""
+        """Return whether the step has held a slot since before this batch."""
         holder = self._claim(x.id, (segment, path))[1]
-        return holder is not None and holder[0] == x.number  # else it has ended since, and was revived
+        return holder is not None and holder[0] == x.number  # differs if it ended and was revived
 
     def waited_for(self, id: str) -> Collection[SlotKey]:
         """Return the keys that an execution or its descendants wait for."""
@@ -356,7 +356,7 @@ class SlotIndex:
     def queue_position(
         self, x: Execution, program: Program, segment: int, path: tuple[int, ...]
     ) -> SlotQueuePosition | None:
-        """Where a step stands that waits for a slot; None if it does not."""
+        """Return the queue position of a step, or None if it does not wait for a slot."""
         key, _, waiter = self._claim(x.id, (segment, path))
         rule = rule_at(x, program, segment)
         if key is None or waiter is None or rule is None:
@@ -366,7 +366,7 @@ class SlotIndex:
         )
 
     def as_compared(self) -> object:
-        """Everything, for a comparison."""
+        """Return the whole index in a form that can be compared."""
         forests = [(key, self._forests[key].as_compared()) for key in sorted(self._forests)]
         waited_for = sorted([(id, sorted(keys.items())) for id, keys in self._waited_for.items()])
         return (self.holders, self.waiters, forests, waited_for)

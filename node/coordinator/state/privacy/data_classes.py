@@ -1,6 +1,6 @@
-"""What tenants say of marked data: their classes, and marks that are kept beside workflows. From feature level 8 on.
+"""Tenants' data classes, and the classifications stored outside workflow definitions. From feature level 8 on.
 
-The commands that change them are in node/features; starts and readers look here.
+The commands that change them are in node/features. They are consulted when an execution starts or is read.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ from node.language.messages import BUILT_IN_CLASSES, WorkflowClassification
 
 
 class DataClass(Struct, array_like=True, frozen=True):
-    """A class of a tenant."""
+    """The settings of a tenant's data class."""
 
-    keep_s: float | None = None  # after the end of an execution; None: as long as the history
-    needs_reason: bool = False  # it opens only for who says why
+    keep_s: float | None = None  # retention after an execution ends; None: as long as the history
+    needs_reason: bool = False  # a reader must give a reason to decrypt
     about: str = ""
 
 
 class DataClasses(Rows[tuple[str, str], DataClass]):
-    """By tenant and name. The built-in ones have a row once they are changed."""
+    """The table of data classes, by tenant and name. A built-in class has a row only once it is changed."""
 
     __slots__ = ()
 
     def named(self, tenant: str, name: str) -> DataClass | None:
-        """None: the tenant has no such class."""
+        """Return the tenant's data class with this name, or None."""
         return self.get((tenant, name)) or (_DEFAULT_CLASS if name in BUILT_IN_CLASSES else None)
 
 
@@ -43,4 +43,4 @@ STORED_CLASSIFICATIONS: Final = Table(
     home="tenant",
     at="marks",
 )
-"""They count together with those that the workflow has itself."""
+"""Classifications that apply in addition to those in the workflow definition."""

@@ -1,7 +1,8 @@
-"""The rows that marked values are sealed under (docs/adr/0043-a-key-is-a-row.md). Part of the replicated state.
+"""Key rows: the replicated key material that classified values are encrypted with.
 
-There are millions, so they are in `live.db` and not in memory: what has changed since the last flush lies over what the
-`Shelf` reads there. Both together are the same on every replica at one index, whenever it has flushed.
+There can be millions of rows, so they are stored in `live.db` and not in memory. Changes since the last flush are
+overlaid on what `KeyRowReader` reads. At a given log index, the combination is identical on every replica, no matter
+when each one flushed. See docs/adr/0043-a-key-is-a-row.md.
 """
 
 from __future__ import annotations
@@ -22,67 +23,64 @@ from node.values.data_subjects import DIGEST_BYTES, count_people, merge_digests,
 if TYPE_CHECKING:
     from node.coordinator.state.state import State
 
-_INNER_MAX: Final = 5  # one more than there are kinds of subjects: enough to tell that it is several people
+_INNER_MAX: Final = 5  # one more than the kinds of subjects, which proves that there are several people
 
 
 class KeyRow(Struct, array_like=True, frozen=True, gc=False):
-    """The keys of one execution, of the items of its loops that are about one person, or of one kept value. It belongs
-    to the slice of that execution or key.
+    """The keys of one execution, of its loop items about one data subject, or of one stored value.
 
-    An item has no keys of its own while its execution has them: they follow from those. Its classes, workflow, hosts
-    and times are those of its execution, too (`KeyRows.owner`).
+    The row belongs to the slice of that execution or key. An item's keys are derived from its execution's keys for as
+    long as those exist. Its data classes, workflow, hosts and times also come from the execution (`KeyRows.owner`).
     """
 
     tenant: str
     names: str = ""  # see `classes`
-    seed: bytes = b""  # b"": one class at least is erased; `parts` has the others
-    subjects: bytes = b""  # digests, joined (node/values/subjects.py)
+    seed: bytes = b""  # empty once any data class is erased; `parts` then has the others
+    subjects: bytes = b""  # digests, joined (node/values/data_subjects.py)
     workflow: str = ""
-    ended: int = 0  # cluster time at which the last of its users has ended
-    users: int = 0  # live executions that need it: its own and its forks; 1 while a kept value lives
-    hosts: tuple[str, ...] = ()  # that marked values were sent to
-    execution: str = ""  # where that is not its own id: see `execution_of`
-    feeds: tuple[bytes, ...] = ()  # rows whose values may tell of its own: they are erased with it
+    ended: int = 0  # cluster time at which its last user ended
+    users: int = 0  # live executions that need it, including forks; 1 while a stored value exists
+    hosts: tuple[str, ...] = ()  # hosts that classified values were sent to
+    execution: str = ""  # set only if it differs from the row id; see `execution_of`
+    feeds: tuple[bytes, ...] = ()  # rows whose values may reveal this row's; erased with it
     inner: bytes = b""  # some subjects of the rows that feed it
-    uploads: tuple[bytes, ...] = ()  # payloads that its marked values came as
-    steps: dict[str, DataClasses] = {}  # classes of steps, by marks that are kept beside the workflow
-    kept: str = ""  # the name of the kept value that it is of
+    uploads: tuple[bytes, ...] = ()  # payloads that the classified values were uploaded as
+    steps: dict[str, DataClasses] = {}  # data classes of steps, from classifications outside the definition
+    kept: str = ""  # name of the stored value that the row belongs to
     parts: dict[str, bytes] = {}
-    erased: dict[str, int] = {}  # class -> since when
-    is_barred: bool = False  # it would be erased but for a hold: it opens with `data:held` only
-    follows: bytes = (
-        b""  # a row that feeds it and has no room to say so: a parent's, or that of a fork's origin
-    )
+    erased: dict[str, int] = {}  # data class -> time of erasure
+    is_barred: bool = False  # a legal hold blocks its erasure; decrypting requires `data:held`
+    follows: bytes = b""  # the row of a parent or a fork's origin, which feeds this one but cannot list it
 
     @property
     def classes(self) -> DataClasses:
-        """Those that values were sealed with, and that still open."""
+        """The data classes that values were encrypted with and that can still be decrypted."""
         return decode_classes(self.names)
 
     @property
     def is_shared(self) -> bool:
-        """Is it about several people?"""
+        """Whether the row concerns more than one person."""
         return count_people(self.subjects + self.inner) > 1
 
 
 def execution_of(id: bytes, owner: KeyRow) -> str:
-    """The execution of a row, given `KeyRows.owner` of it; "": it is of a kept value."""
+    """Return the execution id of a row, given its `KeyRows.owner`. Return "" for the row of a stored value."""
     return "" if owner.kept else owner.execution or id[:ROW_BYTES].hex()
 
 
 class KeyRowReader(Protocol):
-    """The rows as the last flush has left them. Each call takes some microseconds for a row."""
+    """Reads the key rows as of the last flush. Reading takes a few microseconds per row."""
 
     def row(self, id: bytes) -> bytes | None:
-        """Encoded."""
+        """Return the encoded row, or None."""
         ...
 
     def rows(self, after: bytes, up_to: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-        """(id, encoded row), in order."""
+        """Return (id, encoded row) pairs, sorted by id."""
         ...
 
     def about(self, subject: bytes, after: bytes = b"", limit: int = 1 << 62) -> list[bytes]:
-        """Ids of the rows that have this digest, in order."""
+        """Return the sorted ids of the rows that are indexed under this digest."""
         ...
 
 
@@ -95,7 +93,7 @@ _UNUSED: Final = astuple(KeyRow(""))
 
 
 def encode_row(row: KeyRow) -> bytes:
-    """Without the default tenant's name, and without the fields at its end that most rows do not use."""
+    """Encode a row compactly, omitting the default tenant's name and unused trailing fields."""
     fields = astuple(row)
     if fields[_COMMON_FIELD_COUNT:] == _UNUSED[_COMMON_FIELD_COUNT:]:
         fields = fields[: _COMMON_FIELD_COUNT if row.users or row.hosts else _IDLE_FIELD_COUNT]
@@ -103,13 +101,13 @@ def encode_row(row: KeyRow) -> bytes:
 
 
 def decode_row(encoded: bytes) -> KeyRow:
-    """Raises msgspec.DecodeError."""
+    """Decode a row. Raises `msgspec.DecodeError` if it is malformed."""
     row = _decode(encoded)
     return row if row.tenant else replace(row, tenant=DEFAULT_TENANT)
 
 
 class KeyRows:
-    """Owner of both tables. Without a shelf all rows stay in memory."""
+    """The key rows and their index by data subject. Without a `reader`, all rows stay in memory."""
 
     __slots__ = ("_added", "_added_before", "_changed", "_flushing", "_indexed", "none", "on_row", "reader")
 
@@ -117,20 +115,21 @@ class KeyRows:
         self.reader: KeyRowReader | None = None
         self._changed: dict[bytes, KeyRow | None] = {}
         self._flushing: dict[bytes, KeyRow | None] = {}
-        self._indexed: dict[tuple[bytes, bytes], bool] = {}  # (subject, id) -> whether it comes or goes
+        # (subject, id) -> True if added, False if removed
+        self._indexed: dict[tuple[bytes, bytes], bool] = {}
         self._added: dict[
             tuple[str, bytes], list[bytes]
         ] = {}  # "items" and "followers" of a row, in `_changed`
         self._added_before: dict[tuple[str, bytes], list[bytes]] = {}  # the same in `_flushing`
         self.none: Rows[bytes, KeyRow] = Rows()
-        """What the tables have in memory."""
+        """An empty placeholder for the in-memory rows of both tables."""
         self.on_row: Callable[[bytes, KeyRow], None] | None = None
-        """Hears of each row that is added or put: holds.py follows subjects and `feeds` by it."""
+        """A callback for each added or replaced row. legal_holds.py uses it to follow subjects and `feeds`."""
 
     # ---- reading ----------------------------------------------------------------------------------------------
 
     def get(self, id: bytes) -> KeyRow | None:
-        """None: there never was one, or it is forgotten."""
+        """Return the row, or None if it never existed or was deleted."""
         if id in self._changed:
             return self._changed[id]
         if id in self._flushing:
@@ -139,13 +138,13 @@ class KeyRows:
         return None if found is None else decode_row(found)
 
     def owner(self, id: bytes) -> KeyRow | None:
-        """Of an item the row of its execution; of any other row itself."""
+        """Return the execution's row for a loop item, and otherwise the row itself."""
         return self.get(id[:ROW_BYTES])
 
     def page(
         self, after: bytes = b"", *, up_to: bytes = LAST, limit: int = 1000
     ) -> list[tuple[bytes, KeyRow]]:
-        """Rows in the order of ids; fewer than `limit` only at the end."""
+        """Return a page of rows, sorted by id. Only the last page has fewer than `limit`."""
         newer = {id: row for id, row in (self._flushing | self._changed).items() if after < id <= up_to}
         gone = list(newer.values()).count(None)
         stored = self.reader.rows(after, up_to, limit + gone) if self.reader is not None else []
@@ -153,7 +152,7 @@ class KeyRows:
         return [(id, row) for id in sorted(rows) if (row := rows[id]) is not None][:limit]
 
     def items(self, id: bytes) -> Iterator[tuple[bytes, KeyRow]]:
-        """The rows of an execution's items."""
+        """Yield the rows of an execution's loop items."""
         owner = self.get(id)
         if owner is None or not owner.inner:
             return
@@ -163,14 +162,14 @@ class KeyRows:
                 yield each, row
 
     def ids_for_subject(self, subject: bytes, *, after: bytes = b"", limit: int = 1 << 62) -> list[bytes]:
-        """Ids of the rows that name the subject with this digest, in order. Digests of two tenants differ."""
+        """Return the sorted ids of the rows that name a data subject. Subject digests differ between tenants."""
         newer = self._flushing | self._changed
         stored = self.reader.about(subject, after, limit + len(newer)) if self.reader is not None else ()
         ids = [id for id, row in newer.items() if row is not None and subject in row.subjects and id > after]
         return sorted(ids + [id for id in stored if id not in newer])[:limit]
 
     def reachable_from(self, ids: Iterable[bytes]) -> dict[bytes, KeyRow]:
-        """These rows, and all that they feed: what has to go for them to be gone."""
+        """Return these rows and all rows that they feed, transitively. An erasure must cover all of them."""
         found: dict[bytes, KeyRow] = {}
         left = list(ids)
         while left:
@@ -181,7 +180,10 @@ class KeyRows:
         return found
 
     def fed_by(self, id: bytes, row: KeyRow) -> list[bytes]:
-        """The rows that it feeds. Those that follow it count once it is about more people than they name."""
+        """Return the ids of the rows that this row feeds.
+
+        Its followers are included once it concerns more people than they name themselves.
+        """
         if not row.inner:
             return list(row.feeds)
         stored = self.reader.about(id) if self.reader is not None else ()
@@ -192,7 +194,7 @@ class KeyRows:
         return [*self._added_before.get((kind, id), ()), *self._added.get((kind, id), ())]
 
     def part(self, id: bytes, name: str) -> bytes:
-        """What a row gives to the keys of a class; b"": it is gone."""
+        """Return the row's key material for a data class, or b"" if it has been erased."""
         row = self.get(id)
         if row is None or name in row.erased:
             return b""
@@ -206,7 +208,7 @@ class KeyRows:
     # ---- part of `apply` --------------------------------------------------------------------------------------
 
     def add(self, id: bytes, row: KeyRow) -> None:
-        """A new one. The rows that it feeds learn of its subjects."""
+        """Add a new row, and propagate its subjects to the rows that it feeds."""
         self.put(id, row)
         for subject in split_digests(row.subjects):
             self._indexed[subject, id] = True
@@ -229,14 +231,17 @@ class KeyRows:
                 left += self.fed_by(each, fed)
 
     def put(self, id: bytes, row: KeyRow) -> None:
-        """In the place of one with the same subjects."""
+        """Replace a row with one that has the same subjects."""
         self._changed[id] = row
         if self.on_row is not None:
             self.on_row(id, row)
 
     def erase(self, id: bytes, now: float) -> None:
-        """Its keys and subjects are gone; that and when they went stays. Whoever erases a row erases what it feeds
-        (`reached`). Items about others keep their keys."""
+        """Erase a row's keys and subjects, leaving a record of when that happened.
+
+        The caller must also erase the rows that it feeds (`reachable_from`). Loop items about other subjects keep their
+        keys.
+        """
         row = self.get(id)
         if row is None:
             return
@@ -251,8 +256,10 @@ class KeyRows:
         self._put_anonymized(id, replace(row, names="", seed=b"", parts={}, erased=erased))
 
     def expire(self, id: bytes, names: Collection[str], now: float) -> None:
-        """These classes of an execution or kept value have had their time, in its items too. With its last class a
-        row loses its subjects."""
+        """Erase the keys of data classes whose retention has ended, in a row and in its loop items.
+
+        A row loses its subjects together with its last data class.
+        """
         owner = self.get(id)
         if owner is None:
             return
@@ -271,7 +278,7 @@ class KeyRows:
                 self._put_anonymized(each, after)
 
     def forget(self, id: bytes) -> None:
-        """Nothing is left of a row and of those of its items."""
+        """Delete a row and the rows of its loop items completely."""
         for each, row in [*self.items(id), (id, self.get(id))]:
             if row is not None:
                 self._put_anonymized(each, row)
@@ -280,16 +287,16 @@ class KeyRows:
                 self._changed[each] = None
 
     def _put_anonymized(self, id: bytes, row: KeyRow) -> None:
-        """Kept without what tells of people. That there are items is still to be seen."""
+        """Store the row without anything that identifies people. It still shows whether it has loop items."""
         for subject in split_digests(row.subjects):
             self._indexed[subject, id] = False
         inner = bytes(DIGEST_BYTES) if row.inner else b""
         self._changed[id] = replace(row, subjects=b"", inner=inner, uploads=(), is_barred=False)
 
-    # ---- the store --------------------------------------------------------------------------------------------
+    # ---- flushing ------------------------------------------------------------------------------------------
 
     def take_rows(self) -> tuple[list[Columns], list[Columns]]:
-        """For a flush. The one before is on the shelf by then."""
+        """Return the rows to write and to delete in a flush. The previous flush must have completed."""
         changed, self._changed = self._changed, {}
         self._flushing = changed if self.reader is not None else self._flushing | changed
         if self.reader is not None:
@@ -298,12 +305,12 @@ class KeyRows:
         return put, [(id,) for id, row in changed.items() if row is None]
 
     def flushed(self) -> None:
-        """What `take_rows` gave is on the shelf."""
+        """Record that the result of `take_rows` has been written."""
         if self.reader is not None:
             self._flushing = {}
 
     def take_subjects(self) -> tuple[list[Columns], list[Columns]]:
-        """The same of the index."""
+        """Return the subject index entries to write and to delete in a flush."""
         indexed, self._indexed = self._indexed, {}
         return [key for key, is_added in indexed.items() if is_added], [
             key for key, is_added in indexed.items() if not is_added
@@ -315,7 +322,7 @@ class _KeyRowTable(Table[Rows[bytes, KeyRow]]):
         return state.key_rows.take_rows()
 
     def load(self, state: State, found: Iterable[Columns]) -> None:
-        """They stay where they are."""
+        """Do nothing, because the rows stay on disk."""
 
 
 class _SubjectTable(Table[Rows[tuple[bytes, bytes], None]]):
@@ -323,7 +330,7 @@ class _SubjectTable(Table[Rows[tuple[bytes, bytes], None]]):
         return state.key_rows.take_subjects()
 
     def load(self, state: State, found: Iterable[Columns]) -> None:
-        """They stay where they are."""
+        """Do nothing, because the index stays on disk."""
 
 
 KEY_ROWS: Final = _KeyRowTable(

@@ -1,9 +1,10 @@
-"""Holds: what neither an erasure, nor retention, nor a purge may take. From feature level 8 on.
+"""Legal holds, which protect data from erasure, retention and purging. From feature level 8 on.
 
-The commands that change them are in node/features/erasure; whatever would remove something asks here.
+The commands that change holds are in node/features/privacy/erasure. All code that deletes data checks here first.
 
-Which rows of keys a held subject reaches follows from the state, and is remembered: it is found when somebody asks, or
-before that by `Holds.look`, and grows as rows come. It shrinks only with a hold, since no held row loses its subjects.
+The key rows that are reachable from a data subject under hold are derived from the state and cached. The cache is
+filled on demand, or in advance by `LegalHolds.advance_index`, and grows as rows are added. It shrinks only when a hold
+is released, because a row under hold never loses its subjects.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ if TYPE_CHECKING:
     from node.coordinator.state.state import Execution
 
 HoldKey = tuple[str, str]  # (tenant, name)
-PayloadKey = tuple[str, str, bytes]  # a hold, and a hash
+PayloadKey = tuple[str, str, bytes]  # (tenant, hold name, payload hash)
 
 
 class LegalHold(Struct, array_like=True, frozen=True):
-    """For one of `subject`, `workflow` and `execution`. It belongs to its tenant."""
+    """A tenant's legal hold on exactly one of `subject`, `workflow` and `execution`."""
 
     why: str
     by: str
@@ -35,17 +36,19 @@ class LegalHold(Struct, array_like=True, frozen=True):
     subject: bytes = b""  # a digest
     workflow: str = ""
     execution: str = ""
-    rows: tuple[bytes, ...] = ()  # that this execution needs
-    knows_payloads: bool = False  # those of the executions that had ended before it are in HELD_PAYLOADS
+    rows: tuple[bytes, ...] = ()  # the key rows that the execution needs
+    knows_payloads: bool = False  # payloads of executions that ended before the hold are in `HELD_PAYLOADS`
 
 
 def has_keys(row: KeyRow) -> bool:
-    """Is anything left of it to erase?"""
+    """Return whether the row still contains anything to erase."""
     return bool(row.seed or row.parts or row.subjects)
 
 
 class HeldPayloads(Rows[PayloadKey, float]):
-    """Big values of held executions that have ended, each with since when. They belong to the tenant."""
+    """The payloads of ended executions under legal hold, each with the time that it was added. Rows belong
+    to a tenant.
+    """
 
     __slots__ = ("counts",)
 
@@ -54,19 +57,19 @@ class HeldPayloads(Rows[PayloadKey, float]):
         self.counts: Counter[bytes] = Counter()
 
     def load(self, rows: Iterable[tuple[PayloadKey, float]]) -> None:
-        """See Rows."""
+        """Load the rows and rebuild the reference counts."""
         super().load(rows)
         self.counts = Counter(name for _, _, name in self)
 
     def add(self, hold: HoldKey, names: Iterable[bytes], now: float) -> None:
-        """They stay as long as this hold."""
+        """Retain these payloads for as long as the hold exists."""
         for name in names:
             if (*hold, name) not in self:
                 self[(*hold, name)] = now
                 self.counts[name] += 1
 
     def release(self, hold: HoldKey) -> None:
-        """It has ended."""
+        """Remove the payload references of a hold that has ended."""
         for key in [key for key in self if key[:2] == hold]:
             del self[key]
             self.counts[key[2]] -= 1
@@ -75,8 +78,11 @@ class HeldPayloads(Rows[PayloadKey, float]):
 
 
 class LegalHolds(Rows[HoldKey, LegalHold]):
-    """Owner of the holds of all tenants. `changes` grows with them, `revision` with what they reach too; neither is
-    replicated."""
+    """The legal holds of all tenants.
+
+    `changes` increases when a hold changes. `revision` also increases when holds reach more executions. Neither is
+    replicated.
+    """
 
     __slots__ = (
         "_executions",
@@ -95,21 +101,21 @@ class LegalHolds(Rows[HoldKey, LegalHold]):
     def __init__(self, keys: KeyRows) -> None:
         super().__init__()
         self._keys = keys
-        self._names: dict[tuple[str, str, str | bytes], set[str]] = {}  # (tenant, kind, what) -> holds
+        self._names: dict[tuple[str, str, str | bytes], set[str]] = {}  # (tenant, kind, target) -> hold names
         self._reached: dict[bytes, tuple[bytes, ...]] = {}  # row -> the held subjects that reach it
-        self._executions: dict[bytes, str] = {}  # of these rows
+        self._executions: dict[bytes, str] = {}  # reached row -> its execution
         self._followed: set[tuple[bytes, bytes]] = set()  # (subject, row) whose followers were read
         self._new_subjects: set[bytes] = set()  # not looked up yet
         self._new_rows: list[tuple[bytes, bytes]] = []  # (subject, row) not followed yet
         self.payloads = HeldPayloads()
         self.unsearched: dict[str, set[str]] = {}
-        """By tenant: those that do not know their payloads yet."""
+        """The names of the holds whose payloads have not been collected yet, by tenant."""
         self.changes = self.revision = 0
 
     # ---- part of `apply` --------------------------------------------------------------------------------------
 
     def put(self, key: HoldKey, hold: LegalHold) -> None:
-        """A new one, or in the place of one that is for the same."""
+        """Add a hold, or replace one that has the same target."""
         tenant, name = key
         if hold.subject and (tenant, "subject", hold.subject) not in self._names:
             self._new_subjects.add(hold.subject)
@@ -120,7 +126,7 @@ class LegalHolds(Rows[HoldKey, LegalHold]):
         self._note_change(key, is_unsearched=not hold.knows_payloads)
 
     def release(self, key: HoldKey) -> None:
-        """It ends."""
+        """Remove a hold and its payload references."""
         (tenant, name), hold = key, self[key]
         del self[key]
         for kind, target in _targets(hold):
@@ -133,20 +139,22 @@ class LegalHolds(Rows[HoldKey, LegalHold]):
         self._note_change(key, is_unsearched=False)
 
     def retain_payloads(self, x: Execution, now: float) -> None:
-        """Its big values stay while it is held."""
+        """Retain the payloads of an execution that has just ended, for each hold that covers it."""
         for name in self.of_execution(x):
             self.payloads.add((x.tenant, name), x.payloads or (), now)
 
     def load(self, rows: Iterable[tuple[HoldKey, LegalHold]]) -> None:
-        """See Rows."""
+        """Load the rows and rebuild the indexes."""
         for key, hold in rows:
             self.put(key, hold)
         self.changed = {}
 
-    # ---- what is held -----------------------------------------------------------------------------------------
+    # ---- lookups -------------------------------------------------------------------------------------------
 
     def of_row(self, id: bytes, row: KeyRow) -> set[str]:
-        """Names of those that are for this row itself. What feeds it has to stay with it."""
+        """Return the names of the holds that cover this key row directly. Rows that feed it must be
+        retained with it.
+        """
         if not self:
             return set()
         found = self._for_subjects_of(row.tenant, id) if has_keys(row) else set()
@@ -160,7 +168,7 @@ class LegalHolds(Rows[HoldKey, LegalHold]):
         return found
 
     def of_execution(self, x: Execution) -> list[str]:
-        """Their names, sorted."""
+        """Return the sorted names of the holds that cover the execution."""
         if not self:
             return []
         found = self._for_subjects_of(x.tenant, x.key_rows[0]) if x.key_rows else set()
@@ -169,26 +177,28 @@ class LegalHolds(Rows[HoldKey, LegalHold]):
         return sorted(found)
 
     def is_reached(self, id: bytes) -> bool:
-        """Does a held subject reach this row, with keys or without?"""
+        """Return whether the row is reachable from a data subject under hold, even if it has no keys left."""
         self.advance_index()
         return id in self._reached
 
     def may_retain_payload(self, tenant: str, name: bytes) -> bool:
-        """May a held execution have it?"""
+        """Return whether an execution under hold might refer to the payload."""
         return name in self.payloads.counts or tenant in self.unsearched
 
     def executions(self) -> frozenset[str]:
-        """Those that are held by their id or by a subject."""
+        """Return the executions that are under hold by their id or through a data subject."""
         self.advance_index()
         return frozenset([*self._executions.values(), *(each.execution for each in self.values())]) - {""}
 
     def executions_about(self, subject: bytes) -> list[str]:
-        """Those that a held subject reaches."""
+        """Return the executions that are reachable from a data subject under hold."""
         self.advance_index()
         return [execution for id, execution in self._executions.items() if subject in self._reached[id]]
 
     def advance_index(self, count: int = 1 << 62) -> bool:
-        """Read up to so many more of the rows that held subjects reach. Are all known?"""
+        """Index up to `count` more rows that are reachable from subjects under hold. Return whether the index is
+        complete.
+        """
         for _ in range(count):
             if self._new_rows:
                 self._follow(*self._new_rows.pop())
@@ -200,7 +210,7 @@ class LegalHolds(Rows[HoldKey, LegalHold]):
         return False
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that the cached rows match a fresh search, and that every retained payload has a hold."""
         self.advance_index()
         for subject in {hold.subject for hold in self.values()} - {b""}:
             known = {id for id, by in self._reached.items() if subject in by and self._keys.get(id)}

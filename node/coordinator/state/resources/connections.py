@@ -1,7 +1,7 @@
-"""Connections as the vault has them (vault.py): two rows of one name, which belong to a tenant.
+"""The storage format of connections: up to two rows with the same name in a tenant's vault (vault.py).
 
-The row of the kind `connection` is not sealed, and holds a `Connection`. That of the kind `credentials` holds its
-secret fields as one sealed object; without any there is none. node/features/connections changes both in one command.
+The `connection` row is unencrypted and holds a `StoredConnection`. The `credentials` row holds the secret fields as one
+encrypted object, and exists only if there are any. node/features/integrations/connections changes both in one command.
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ from node.coordinator.state.resources.vault import VaultRow
 
 CONNECTIONS_LEVEL: Final = 11
 HTTP: Final = "http"
-"""The type that is built in."""
+"""The built-in connection type."""
 
 TenantRows = Mapping[tuple[str, str], VaultRow]
 
 
 class StoredConnection(Struct, frozen=True, array_like=True):
-    """All of a connection that is no secret. It belongs to a tenant."""
+    """The non-secret part of a tenant's connection."""
 
     type: str
-    written: str  # its other fields, as a JSON object
+    written: str  # the non-secret fields, as a JSON object
     secrets: tuple[str, ...]  # names of the secret fields that are set
-    allowed: tuple[str, ...]  # `host:port` and folders, beyond the rules of nodes
-    stamp: str  # another one with each change
+    allowed: tuple[str, ...]  # `host:port` and folders allowed in addition to the nodes' policies
+    stamp: str  # changes with every update
 
     @property
     def fields(self) -> dict[str, Any]:
-        """Of `written`."""
+        """The non-secret fields, decoded from `written`."""
         return msgspec.json.decode(self.written, type=dict[str, Any])
 
 
@@ -40,11 +40,11 @@ _decode: Final = msgspec.msgpack.Decoder(StoredConnection).decode
 
 
 def connection_in(rows: TenantRows, name: str) -> StoredConnection | None:
-    """None: the tenant has none of this name."""
+    """Return the tenant's connection with this name, or None."""
     row = rows.get(("connection", name))
     return None if row is None else _decode(row.value)
 
 
 def types_in(rows: TenantRows) -> dict[str, str]:
-    """Name -> type, of all connections of a tenant."""
+    """Return the type of each of a tenant's connections, by name."""
     return {name: _decode(row.value).type for (kind, name), row in rows.items() if kind == "connection"}

@@ -1,6 +1,7 @@
-"""The step packages of the cluster: a row for each version, by its pin (`name==version`).
+"""The cluster's step packages, with one row per version, keyed by its pin (`name==version`).
 
-Its wheels are payloads of no tenant, which it refers to as an execution does to its own. Pure.
+Wheels are payloads without a tenant. A package refers to them in the same way as an execution refers to its payloads.
+This module is pure.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ KINDS: Final[tuple[Kind, ...]] = ("steps", "connections", "triggers")
 
 
 class Wheel(Struct, array_like=True, frozen=True):
-    """A file of a package or of a library that it needs, with what its METADATA says. Hashes are in hex."""
+    """A wheel of a package or of one of its dependencies, with fields from its METADATA. Hashes are in hex."""
 
     file: str
     sha256: str
@@ -32,11 +33,11 @@ class Wheel(Struct, array_like=True, frozen=True):
     requires: tuple[str, ...] = ()
     requires_python: str = ""
     license: str = ""
-    machines: tuple[str, ...] = ()  # the kinds that it was chosen for
+    machines: tuple[str, ...] = ()  # the machine types that it was selected for
 
 
 class StoredPackage(Struct, array_like=True, frozen=True):
-    """It belongs to the cluster. `revision` is another when it gets more wheels, or is removed and added anew."""
+    """A cluster-wide package version. `revision` changes when wheels are added, or it is removed and added again."""
 
     described: PackageDescription
     wheels: tuple[Wheel, ...]
@@ -46,17 +47,17 @@ class StoredPackage(Struct, array_like=True, frozen=True):
 
     @property
     def payloads(self) -> list[bytes]:
-        """Each once."""
+        """The payload hashes of the wheels, without duplicates."""
         return list(dict.fromkeys(bytes.fromhex(wheel.payload) for wheel in self.wheels))
 
 
 class PackageCatalog(Mapping[str, PackageDescription]):
-    """What packages say of themselves, by pin: in order of names, the newest version first. It never changes."""
+    """An immutable mapping from pin to package description, sorted by name and then newest version first."""
 
     def __init__(self, packages: Iterable[PackageDescription] = ()) -> None:
         found = list(packages)
         if len(found) > 1:
-            from packaging.version import Version  # no node without packages imports it
+            from packaging.version import Version  # lazy, so that nodes without packages never import it
 
             found.sort(key=lambda each: (Version(each.version), each.version), reverse=True)
             found.sort(key=lambda each: each.name)
@@ -72,11 +73,11 @@ class PackageCatalog(Mapping[str, PackageDescription]):
         return len(self._by_pin)
 
     def versions(self, name: str) -> list[PackageDescription]:
-        """The newest first."""
+        """Return the versions of a package, newest first."""
         return [each for each in self._by_pin.values() if each.name == name]
 
     def newest(self, kind: Kind) -> Mapping[str, PackageDescription]:
-        """By the name of a step, a type of connection or a trigger: the newest version that has it."""
+        """Map each step, connection type or trigger name to the newest package version that provides it."""
         return self._newest[kind]
 
     @cached_property
@@ -86,7 +87,7 @@ class PackageCatalog(Mapping[str, PackageDescription]):
 
 
 class StoredPackages(Rows[str, StoredPackage]):
-    """`changes` counts in this process, and is not replicated."""
+    """The table of packages. `changes` is a counter local to this process."""
 
     __slots__ = ("_catalog", "changes")
 
@@ -105,7 +106,7 @@ class StoredPackages(Rows[str, StoredPackage]):
 
     @property
     def catalog(self) -> PackageCatalog:
-        """The same object until a row changes."""
+        """The catalog of all packages. The same object is returned until a row changes."""
         if self._catalog is None:
             self._catalog = PackageCatalog(row.described for row in self.values())
         return self._catalog

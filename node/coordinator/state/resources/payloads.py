@@ -1,15 +1,16 @@
-"""The replicated part of the payload store: which payloads there are, who needs them, until when they are kept.
+"""The replicated metadata of the payload store: the payloads, their references, and their retention.
 
-A payload begins as a *pin*: its chunks may now be sent to voters. It is *stored* once a majority has them on disk. Only
-then may a command name it. It is kept while a live execution refers to it, and until `keep_until`: the end of its pin,
-or of the history of the last execution that referred to it. It is deleted by an applied command and by nothing else;
-a replica deletes files only of payloads that are not in this table.
+A payload starts as a *pin*, which allows its chunks to be sent to voters. It becomes *stored* once a majority has them
+on disk, and only then may a command refer to it. It is retained while a live execution refers to it, and until
+`keep_until`: the end of its pin, or of the history retention of the last execution that referred to it. Only an applied
+command deletes a payload, and a replica deletes only the files of payloads that are not in this table.
 
-Each payload is of one tenant, and only executions of that tenant may name it. The wheels of step packages are the
-cluster's own (`CLUSTER`): no execution can name them, and their packages refer to them (packages.py).
-Rows of features may refer to payloads too (`Rows.referred_payloads`).
+Each payload belongs to one tenant, and only that tenant's executions may refer to it. The wheels of step packages
+belong to the cluster (`CLUSTER`), so only packages refer to them (packages.py). The rows of features can also refer to
+payloads (`Rows.referred_payloads`).
 
-Pure; changed by `apply` only. `references` and `uses` are derived from the executions and the rows.
+This module is pure, and only `apply` changes the table. `references` and `uses` are derived from the executions and the
+rows.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ DROPPED_PER_COMMAND_MAX: Final = 500
 
 
 class PayloadLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Bounds that decide inside of `apply`."""
+    """The payload limits that `apply` enforces."""
 
     count_max: int = 500_000
     """Maximum stored payloads, about 300 bytes of memory each. Further payloads are rejected."""
@@ -53,24 +54,24 @@ class PayloadLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class PayloadRow(Struct, array_like=True):
-    """One payload. `chunks` are hashes, one after the other."""
+    """The metadata of one payload. `chunks` holds the concatenated chunk hashes."""
 
     size: int
     head: int
     chunks: bytes
     stored: bool
     keep_until: float  # cluster time
-    references: int = 0  # live executions, or packages; not kept on disk
+    references: int = 0  # from live executions and packages; recomputed on loading
     tenant: str = DEFAULT_TENANT
 
     @property
     def manifest(self) -> PayloadManifest:
-        """Its hash is the payload's name."""
+        """The payload's manifest, whose hash is the payload's name."""
         return PayloadManifest(self.size, self.head, split_hashes(self.chunks), self.tenant)
 
 
 class PayloadView(Struct, array_like=True, frozen=True):
-    """What a client of the table is told."""
+    """A read-only description of a payload."""
 
     hash: bytes
     size: int
@@ -81,12 +82,12 @@ class PayloadView(Struct, array_like=True, frozen=True):
 
     @property
     def reference(self) -> PayloadReference:
-        """For commands."""
+        """The reference to use for this payload in commands."""
         return PayloadReference(self.hash, self.size, self.head)
 
 
 class PayloadTable:
-    """The table."""
+    """The table of payloads, with reference counts and size totals."""
 
     __slots__ = (
         "bytes_of",
@@ -101,12 +102,12 @@ class PayloadTable:
 
     def __init__(self) -> None:
         self.rows: Rows[bytes, PayloadRow] = Rows()
-        self.uses: dict[bytes, int] = {}  # chunk -> payloads that have it
+        self.uses: dict[bytes, int] = {}  # chunk -> number of payloads that contain it
         self.bytes_total = 0
         self.bytes_of: dict[str, int] = {}  # by tenant
         self.idle: dict[bytes, None] = {}  # rows without references
         # for the store and the service; not compared between replicas
-        self.fresh: list[bytes] = []  # pinned or stored since the service looked
+        self.fresh: list[bytes] = []  # pinned or stored since the service last checked
         self.dropped: list[tuple[bytes, bytes]] = []  # (hash, chunks) of deleted rows since then
         self.revision = 0
 
@@ -115,7 +116,7 @@ class PayloadTable:
     def pin(
         self, manifest: PayloadManifest, keep_until: float, limits: PayloadLimits, quota: int | None = None
     ) -> PayloadView:
-        """Chunks of this payload may be stored. `quota`: bytes that its tenant may have. Raises Refusal."""
+        """Allow the chunks of a payload to be stored. `quota` is the tenant's limit in bytes. Raises `Refusal`."""
         if manifest.problem:
             raise Refusal("conflict", manifest.problem)
         name = manifest.reference.hash
@@ -152,7 +153,7 @@ class PayloadTable:
             raise Refusal("overloaded", text, "payload_bytes_max")
 
     def store(self, name: bytes, keep_until: float) -> PayloadView:
-        """A majority of the voters has it: it may be named from here on. Raises Refusal."""
+        """Mark a payload as stored on a majority of voters, so that commands may refer to it. Raises `Refusal`."""
         row = self.rows.get(name)
         if row is None:
             raise Refusal("not_found", f"payload {name.hex()} is not pinned (any more); upload it again")
@@ -162,7 +163,7 @@ class PayloadTable:
         return self._view(name, row)
 
     def drop(self, names: Iterable[bytes], now: float) -> int:
-        """Delete those that nothing needs; how many these were."""
+        """Delete those of the named payloads that are unreferenced and expired, and return their number."""
         count = 0
         for name in names:
             row = self.rows.get(name)
@@ -185,8 +186,9 @@ class PayloadTable:
     # ---- references of executions -----------------------------------------------------------------------------
 
     def reference_problem(self, tenant: str, *values: bytes | None) -> str:
-        """Why these values may not enter an execution of this tenant; "" when every payload that they name is stored
-        for it."""
+        """Return why these values cannot enter the tenant's execution, or "" if all their payloads are
+        stored for it.
+        """
         for value in values:
             if value is None or REFERENCE_MARKER_BYTE not in value or REFERENCE_MARKER not in value:
                 continue
@@ -203,9 +205,11 @@ class PayloadTable:
         return ""
 
     def add_references(self, tenant: str, known: dict[bytes, None], value: bytes) -> None:
-        """An execution of this tenant that refers to `known` now has this value too. Payloads that are gone, or
-        another tenant's, are left out, and so is what is no value: runners run foreign code, and nothing that they send
-        may stop a replica."""
+        """Add the payloads in `value` to `known`, an execution's set of references.
+
+        Missing payloads, other tenants' payloads and malformed values are ignored. Runners execute untrusted code, and
+        nothing that they send may stop a replica.
+        """
         try:
             found = find_references(value)
         except ReferenceInvalid:
@@ -218,7 +222,7 @@ class PayloadTable:
                 self.idle.pop(reference.hash, None)
 
     def release(self, known: Iterable[bytes], keep_until: float) -> None:
-        """An execution has ended; its history still shows these."""
+        """Release the references of an ended execution. Its history needs the payloads until `keep_until`."""
         for name in known:
             row = self.rows.get(name)
             if row is None:
@@ -232,41 +236,41 @@ class PayloadTable:
     # ---- reading ----------------------------------------------------------------------------------------------
 
     def view(self, name: bytes) -> PayloadView | None:
-        """None: unknown."""
+        """Return a description of the payload, or None if it is unknown."""
         row = self.rows.get(name)
         return self._view(name, row) if row is not None else None
 
     def expired(self, now: float, *, after: int = 0, count: int = 1 << 62) -> Iterator[bytes]:
-        """What `drop` would delete, of `count` idle rows from the one with this number on."""
+        """Yield the payloads that `drop` would delete, checking `count` idle rows from position `after`."""
         for name in islice(self.idle, after, after + count):
             if self.rows[name].keep_until <= now:
                 yield name
 
     def needs(self, digest: bytes) -> bool:
-        """Is this a chunk or the manifest of a payload in the table?"""
+        """Return whether the digest is that of a chunk or a manifest of a payload in the table."""
         return digest in self.uses or digest in self.rows
 
     # ---- loading ----------------------------------------------------------------------------------------------
 
     def rebuild_indexes(self) -> None:
-        """The rows are in, and the executions not yet."""
+        """Build the indexes after the rows have been loaded, and before the executions are."""
         for name, row in self.rows.items():
             row.references = 0
             self._index_row(name, row)
 
     def inherit_deletions(self, before: PayloadTable) -> None:
-        """This table has come with a snapshot: what only the one before had was deleted meanwhile."""
+        """After a snapshot is installed, treat payloads that only the previous table had as deleted."""
         gone = [(name, row.chunks) for name, row in before.rows.items() if name not in self.rows]
         self.dropped = before.dropped + gone
 
     def load_references(self, known: Iterable[bytes]) -> None:
-        """Of a package, or an execution from the store. Raises KeyError for a payload that is not in the table."""
+        """Count the references of a package or a loaded execution. Raises `KeyError` for an unknown payload."""
         for name in known:
             self.rows[name].references += 1
             self.idle.pop(name, None)
 
     def check_invariants(self, referred: Iterable[Iterable[bytes]]) -> None:
-        """`referred`: the payloads of each live execution."""
+        """Assert that the counts are consistent. `referred` has the payloads of each live execution or other owner."""
         counts: dict[bytes, int] = {}
         for names in referred:
             for name in names:

@@ -1,6 +1,8 @@
-"""A release under way, and what is counted for it. run/judged.py counts; run/judge.py judges.
+"""The state of a canary release, and its outcome counters.
 
-Field order is the format on disk. It is of feature level 10, where no other is named.
+node/coordinator/run/releases/canary_counts.py updates the counters, and
+node/coordinator/run/releases/canary_analysis.py evaluates them. Field order is the on-disk format. Fields are from
+feature level 10, unless they name another.
 """
 
 from __future__ import annotations
@@ -13,47 +15,50 @@ from msgspec import Struct
 from node.coordinator.state.tables import Rows, Table
 
 SHARE_SCALE: Final = 10_000
-"""A share is so many of these: hundredths of a percent."""
+"""The value of a 100% share. Shares are in hundredths of a percent."""
 SLICES: Final = 16
 RUNNING: Final = "running"
 HELD: Final = "held"
 release_steps_max: Final = 10
-"""Shares that a release goes through."""
+"""The maximum number of shares that a release steps through."""
 release_s_max: Final = 30 * 86_400.0
-"""Then it ends: the label stays with the new version if that has all starts, and else goes back."""
-_DURATION_BITS: Final = 5  # of milliseconds: a duration is kept as at most a sixteenth longer
+"""The maximum duration of a release.
+
+After it, the label stays on the new version if that receives all starts, and is otherwise rolled back.
+"""
+_DURATION_BITS: Final = 5  # significant bits; a duration is rounded up by at most 1/16
 
 
 class OutcomeTally(Struct, array_like=True):
-    """Executions of one version. Each counts once, as what was known of it first."""
+    """The outcomes of one version's executions. Each execution counts once, with its first known outcome."""
 
     good: int = 0
     failed: int = 0
     dead_letters: int = 0
     terminated: int = 0
     slow: int = 0
-    under_way: int = 0  # not judged yet; slices leave it 0
+    under_way: int = 0  # not evaluated yet; always 0 in a slice's row
     took: dict[int, int] = {}  # active time in milliseconds -> number of completed executions
-    refused: int = 0  # starts, for inputs that the old version would take
+    refused: int = 0  # starts rejected for inputs that the old version accepts
 
     @property
     def bad(self) -> int:
-        """For any reason."""
+        """The number of bad outcomes of any kind."""
         return self.failed + self.dead_letters + self.terminated + self.slow + self.refused
 
     @property
     def judged(self) -> int:
-        """Good or bad."""
+        """The number of good and bad outcomes together."""
         return self.good + self.bad
 
     def add_duration(self, seconds: float) -> None:
-        """One more duration. Whole numbers only: replicas have to round alike."""
+        """Add a duration to the histogram. It uses only integers, so that all replicas round identically."""
         ms = int(seconds * 1000)
         ms |= (1 << ms.bit_length()) - 1 >> _DURATION_BITS
         self.took[ms] = self.took.get(ms, 0) + 1
 
     def add_outcome(self, status: str, took_s: float, slow_s: float) -> None:
-        """One more has ended. One that was cancelled in time says nothing of its version."""
+        """Count an ended execution. One that was cancelled before it became slow is ignored."""
         if status == "failed":
             self.failed += 1
         elif status == "terminated":
@@ -65,7 +70,7 @@ class OutcomeTally(Struct, array_like=True):
 
 
 def sum_tallies(tallies: Iterable[OutcomeTally]) -> OutcomeTally:
-    """All of them as one."""
+    """Return the sum of several tallies."""
     total = OutcomeTally()
     for each in tallies:
         total.good += each.good
@@ -81,18 +86,18 @@ def sum_tallies(tallies: Iterable[OutcomeTally]) -> OutcomeTally:
 
 
 class ReleaseTerms(Struct, array_like=True, frozen=True):
-    """How a version is released."""
+    """The settings of a canary release."""
 
-    shares: tuple[int, ...]  # of DRAWS, ascending, the last is all of them
+    shares: tuple[int, ...]  # out of `SHARE_SCALE`, ascending; the last is 100%
     every_s: float
     judged_min: int
-    by_key: str = ""  # an input that shares are drawn from; "": the execution's id
+    by_key: str = ""  # the input that selects the version; "": the execution's id
 
 
 class CanaryRelease(Struct, array_like=True, frozen=True):
-    """A label on its way from one version to another. A part of its workflow's row: it belongs to the tenant."""
+    """The gradual move of a label from one version to another. It is stored in the tenant's workflow row."""
 
-    number: int  # of the move that began it
+    number: int  # number of the label move that started it
     label: str
     old: int
     new: int
@@ -100,8 +105,8 @@ class CanaryRelease(Struct, array_like=True, frozen=True):
     began_at: float
     by: str
     reason: str
-    earlier: OutcomeTally  # executions of `old` from before
-    since: float  # of the present step
+    earlier: OutcomeTally  # baseline: executions of `old` before the release
+    since: float  # start of the current step
     slow_s: float = 0.0  # a longer active time is bad; 0: not known
     step: int = 0
     status: str = RUNNING  # | HELD | completed | turned_back | rolled_back | expired | gave_way
@@ -109,22 +114,25 @@ class CanaryRelease(Struct, array_like=True, frozen=True):
     outcome: str = ""
     counted: tuple[OutcomeTally, OutcomeTally] | None = None  # of `old` and `new`, once it has ended
     has_promise: bool = False
-    """Level 18, as the next. It tries suggestions: it gives way to whoever else moves `live` or begins a release."""
+    """Whether the release is an optimizer experiment. This field and the next are from feature level 18.
+
+    An experiment ends when anyone else moves `live` or starts a release.
+    """
     vouched: int = 0
-    """With a promise: so many of its steps the tables have let pass. The last one needs none."""
+    """The number of an experiment's steps that analytics has approved. The last step needs no approval."""
 
     @property
     def share(self) -> int:
-        """Of the new version."""
+        """The current share of the new version."""
         return self.terms.shares[self.step]
 
 
 class ReleaseCounts(Struct, array_like=True):
-    """What the executions of one slice have shown in a release. It belongs to that slice."""
+    """The outcomes of one slice's executions during a release. The row belongs to that slice."""
 
     old: OutcomeTally
     new: OutcomeTally
-    refused: tuple[str, ...] = ()  # the last starts that count as that: a sender may try again and again
+    refused: tuple[str, ...] = ()  # recently counted rejected starts, so that retries count once
 
 
 CountsKey = tuple[str, int, int]  # (workflow, number of the release, slice)

@@ -1,12 +1,15 @@
-"""What the cluster keeps sealed for its tenants: their data keys and their secrets. Part of the replicated state.
+"""The replicated table of tenants' encrypted data keys and secrets.
 
-Nothing here can be opened by a replica: a row is bytes that were sealed under a master key, which only nodes have
-(node/identity/master_keys.py). Data keys are never removed, since history is sealed under them.
+The replicated state alone cannot decrypt a row. Rows are encrypted with a master key that only the nodes hold
+(node/identity/master_keys.py). Data keys are never removed, because the history is encrypted with them.
 
-A row of the kind `link` is not sealed: it says where a secret lives outside (from feature level 7 on). One name is one
-secret, so each of the two kinds takes the place of the other. One of the kind `classes` is the tenant's key
-of classes (node/values/class_keys.py; from level 8 on): unlike a data key it seals nothing that is not marked.
-The kinds `connection` and `credentials` (connections.py; from level 11 on) have bounds of their own.
+Some kinds of rows are special:
+
+- `link` (feature level 7) is unencrypted, and gives the location of an external secret. A link and a secret with the
+  same name replace each other.
+- `classes` (level 8) is the tenant's key for data classes (node/values/class_keys.py). Unlike a data key, it encrypts
+  only classified values.
+- `connection` and `credentials` (level 11, connections.py) have their own limits.
 """
 
 from __future__ import annotations
@@ -28,7 +31,7 @@ _OTHER_KIND: Final = {"secret": "link", "link": "secret"}
 
 
 class VaultLimits(Struct, array_like=True, frozen=True, kw_only=True):
-    """Bounds that decide inside `apply`; replicated with the others (limits.py)."""
+    """Limits of the vault. `apply` enforces them, so they are replicated as part of `Limits`."""
 
     rows_per_tenant_max: int = 1_000
     """Maximum secrets and data keys per tenant, which every voter holds in memory. Further ones are rejected."""
@@ -48,7 +51,7 @@ class VaultRow(Struct, array_like=True, frozen=True):
 
 
 class VaultTable:
-    """Owner of the table. `revision` grows with each change, in this process; it is not replicated."""
+    """The vault rows and their indexes. `revision` counts changes in this process, and is not replicated."""
 
     __slots__ = (
         "_by_tenant",
@@ -63,30 +66,34 @@ class VaultTable:
     def __init__(self) -> None:
         self.rows: Rows[RowName, VaultRow] = Rows()
         self._by_tenant: dict[str, dict[tuple[str, str], VaultRow]] = {}
-        self._connection_rows: Counter[str] = Counter()  # rows of connections, by tenant
-        self.connection_bytes: Counter[str] = Counter()  # of these
+        self._connection_rows: Counter[str] = Counter()  # number of connection rows, by tenant
+        self.connection_bytes: Counter[str] = Counter()  # size of those rows, by tenant
         self.connections = 0  # of all tenants
         self.revision = 0
-        self.has_class_keys = False  # some tenant has marked something
+        self.has_class_keys = False  # some tenant has classified data
 
     def of_tenant(self, tenant: str) -> dict[tuple[str, str], VaultRow]:
-        """(kind, name) -> row; to be read only."""
+        """Return a tenant's rows by (kind, name). The caller must not change the result."""
         return self._by_tenant.get(tenant, _NONE)
 
     def class_keys(self) -> dict[str, VaultRow]:
-        """The key of classes of each tenant that has ever marked something."""
+        """Return the data class key of each tenant that has ever classified data."""
         return {
             tenant: row for tenant, rows in self._by_tenant.items() if (row := rows.get(("classes", "key")))
         }
 
     def tenants(self) -> list[str]:
-        """Those that have rows, sorted."""
+        """Return the tenants that have rows, sorted."""
         return sorted(self._by_tenant)
 
     def put(
         self, name: RowName, value: bytes, now: float, limits: VaultLimits, *, instead_of: bytes | None
     ) -> VaultRow:
-        """Keep a value. `instead_of`: only in the place of this one, b"": only where there is none (`conflict`)."""
+        """Store a value.
+
+        If `instead_of` is given, the current value must equal it (b"" means no row), or the call is refused with
+        `conflict`.
+        """
         known = self.rows.get(name)
         if name[1] in ("key", "classes") and instead_of is None:
             raise Refusal("conflict", "a data key is only put in the place of a known one, or of none")
@@ -110,7 +117,7 @@ class VaultTable:
         return self.put_unchecked(name, VaultRow(value, known.created_at if known is not None else now, now))
 
     def put_unchecked(self, name: RowName, row: VaultRow) -> VaultRow:
-        """For whoever has checked that it fits."""
+        """Store a row. The caller must have checked the limits."""
         self._count(name, self.rows.get(name), -1)
         self._count(name, row, 1)
         self.rows[name] = self._by_tenant.setdefault(name[0], {})[name[1:]] = row
@@ -128,7 +135,7 @@ class VaultTable:
                 del self._connection_rows[tenant], self.connection_bytes[tenant]
 
     def delete(self, name: RowName) -> None:
-        """Forget a secret."""
+        """Delete a row. Raises `Refusal` if it does not exist."""
         if self.rows.drop(name) is None:
             raise Refusal("not_found", f"there is no {name[1]} {name[2]!r}")
         rows = self._by_tenant[name[0]]
@@ -138,18 +145,18 @@ class VaultTable:
         self.revision += 1
 
     def secret_named(self, tenant: str, name: str) -> RowName:
-        """The row of a secret, whether that is kept or linked."""
+        """Return the row key of a secret, whether it is stored or linked."""
         return (tenant, "link" if (tenant, "link", name) in self.rows else "secret", name)
 
     def rebuild_indexes(self) -> None:
-        """The rows are in."""
+        """Build the indexes after the rows have been loaded."""
         for name, row in self.rows.items():
             self._by_tenant.setdefault(name[0], {})[name[1:]] = row
             self.has_class_keys |= name[1] == "classes"
             self._count(name, row, 1)
 
     def check_invariants(self) -> None:
-        """Raise AssertionError where the table contradicts itself."""
+        """Raise `AssertionError` if an index disagrees with the rows."""
         found = {
             (tenant, *name): row for tenant, rows in self._by_tenant.items() for name, row in rows.items()
         }
@@ -161,7 +168,7 @@ class VaultTable:
 
 
 def links_in(rows: Mapping[tuple[str, str], VaultRow]) -> dict[str, str]:
-    """Name -> place, of the rows of one tenant."""
+    """Return the external location of each of a tenant's linked secrets, by name."""
     return {name: row.value.decode() for (kind, name), row in rows.items() if kind == "link"}
 
 

@@ -1,7 +1,7 @@
-"""Registered workflows: their versions, the labels that point to these, and `resolve`, which turns a name into one.
+"""Registered workflows with their versions and labels, and `resolve`, which maps a name to a version.
 
-Whatever changes what starts is a move of a label (ADR 0045). Field order is the format on disk. The bounds here decide
-inside `apply`: another number is another rule.
+Every change to which version starts is a label move (ADR 0045). Field order is the on-disk format. `apply` enforces the
+limits below, so changing one changes the rules of the state machine.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ from node.coordinator.state.tables import Rows, Table
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 
 LABELS_LEVEL: Final = 10
-"""The feature level that brings labels. Below it `live` is the newest version."""
+"""The feature level that introduces labels. Below it, `live` is the newest version."""
 labels_max: Final = 20
-"""Of a workflow, with `live`."""
+"""The maximum number of labels per workflow, including `live`."""
 versions_max: Final = 1000
-"""Of a workflow. Above, the oldest goes that no label, execution or caller needs."""
+"""The maximum versions per workflow. Beyond it, the oldest that no label, execution or caller needs is deleted."""
 moves_kept_max: Final = 100
-"""Of the labels of a workflow; the audit log has older ones."""
+"""The number of label moves retained per workflow. Older ones remain in the audit log."""
 rollbacks_max: Final = 10
-"""Versions that a label remembers having pointed to."""
+"""The number of previous versions that a label remembers for rollbacks."""
 equivalent_plans_max: Final = 10
-"""Earlier drawings of a version that are still known as it, when they are sent along."""
+"""The number of a version's earlier, equivalent definitions that are still recognized when sent inline."""
 NO_DRAW: Final = -1
-_SCATTER: Final = 0x9E3779B1  # 2^32 by the golden ratio: a CRC alone keeps the patterns of keys that count up
+_SCATTER: Final = 0x9E3779B1  # 2^32 / golden ratio; a CRC alone keeps the patterns of sequential keys
 _IDLE_KEYS_KEPT: Final = 20
 _NUMBER: Final = attrgetter("version")
 
 
 class StoredVersion(Struct, array_like=True, frozen=True):
-    """A version of a registered workflow. `plan` is of its newest drawing."""
+    """A version of a registered workflow. `plan` is the hash of its most recent equivalent definition."""
 
     version: int
     plan: bytes
@@ -47,27 +47,32 @@ class StoredVersion(Struct, array_like=True, frozen=True):
     description: str
     created_at: float
     signers: tuple[str, ...] = ()  # level 7
-    has_marks: bool = False  # level 8: its `class` and `subject` count; before, they were an editor's keys
-    meaning: bytes = b""  # level 10, as the rest; older versions get it when the next one is registered
-    is_rolled_back: bool = msgspec.field(
-        default=False, name="is_turned_back"
-    )  # only a release makes it live again
-    earlier_plans: tuple[bytes, ...] = msgspec.field(default=(), name="drawings")  # plans that it had before
+    has_marks: bool = False  # level 8: `class` and `subject` classify data; before, they were editor keys
+    meaning: bytes = b""  # level 10, like the rest; set on older versions at the next registration
+    # only a release makes it live again
+    is_rolled_back: bool = msgspec.field(default=False, name="is_turned_back")
+    # hashes of its earlier, equivalent definitions
+    earlier_plans: tuple[bytes, ...] = msgspec.field(default=(), name="drawings")
 
     def has_plan(self, plan: bytes) -> bool:
-        """Is this one of its drawings?"""
+        """Return whether `plan` is the current or an earlier definition of this version."""
         return plan == self.plan or plan in self.earlier_plans
 
 
 class VersionLabel(Struct, array_like=True, frozen=True):
-    """Where a label points; during a release, to its old version. `before`: where it has, the latest last."""
+    """The version that a label points to, which is the old version during a release.
+
+    `before` lists its previous versions, oldest first.
+    """
 
     version: int
     before: tuple[int, ...] = ()
 
 
 class MoveAuthor(Struct, array_like=True, frozen=True):
-    """Who moves a label, and why. `by` "": the cluster itself. `key`: a repetition under it changes nothing."""
+    """The author of a label move, and the reason. `by` is "" for the cluster itself, and `key` is an
+    idempotency key.
+    """
 
     by: str = ""
     reason: str = ""
@@ -75,7 +80,7 @@ class MoveAuthor(Struct, array_like=True, frozen=True):
 
 
 class LabelHistoryEntry(Struct, array_like=True, frozen=True):
-    """A line in the story of a workflow's labels. Versions are 0 for none; `share` is that of `new`."""
+    """An entry in a workflow's label history. Version 0 means none, and `share` is the share of `new`."""
 
     number: int
     label: str
@@ -91,29 +96,28 @@ class StoredWorkflow(Struct, array_like=True):
     """A registered workflow with its labels and its last release; it belongs to the tenant. `versions` ascend."""
 
     versions: list[StoredVersion]
-    labels: dict[str, VersionLabel] | None = (
-        None  # None: none was moved yet, and `live` is the newest version
-    )
+    # None: none was moved yet, and `live` is the newest version
+    labels: dict[str, VersionLabel] | None = None
     moves: list[LabelHistoryEntry] = []
     moved: int = 0  # number of the last move
     release: CanaryRelease | None = None
-    applied: int = 0  # the version that came from a folder last
-    idle_keys: tuple[str, ...] = ()  # of the last calls that moved nothing: later they might
+    applied: int = 0  # the last version that was applied from a folder
+    idle_keys: tuple[str, ...] = ()  # keys of recent calls that moved nothing, but might if repeated
 
     @property
     def running(self) -> CanaryRelease | None:
-        """The release, until it has ended."""
+        """The running release, if any."""
         return self.release if self.release is not None and not self.release.ended_at else None
 
     @property
     def blocking_release(self) -> CanaryRelease | None:
-        """The same, unless it gives way to a registration or another release."""
+        """The running release, unless it is an experiment, which yields to a registration or another release."""
         release = self.running
         return None if release is None or release.has_promise else release
 
     @property
     def effective_labels(self) -> dict[str, VersionLabel]:
-        """Its labels; to be read only."""
+        """The labels, including an implicit `live`. The caller must not change the result."""
         if self.labels is not None:
             return self.labels
         *before, newest = map(_NUMBER, self.versions[-rollbacks_max - 1 :])
@@ -121,12 +125,12 @@ class StoredWorkflow(Struct, array_like=True):
 
     @property
     def current(self) -> StoredVersion:
-        """What stands for the workflow: where `live` points, without that the newest."""
+        """The version that `live` points to, or the newest version if there is no such label."""
         live, newest = self.labels.get(LIVE) if self.labels else None, self.versions[-1]
         return newest if live is None or live.version == newest.version else self[live.version]
 
     def find_version(self, number: int) -> StoredVersion | None:
-        """None: there is no such version."""
+        """Return the version with this number, or None."""
         newest = self.versions[-1]
         if number >= newest.version:
             return newest if number == newest.version else None
@@ -139,7 +143,7 @@ class StoredWorkflow(Struct, array_like=True):
         return found
 
     def release_of(self, pin: VersionPin) -> CanaryRelease | None:
-        """That which shares out the starts by this name."""
+        """Return the running release that splits the starts with this pin, if any."""
         release = self.release
         return (
             release
@@ -148,7 +152,7 @@ class StoredWorkflow(Struct, array_like=True):
         )
 
     def versions_for(self, pin: VersionPin) -> list[StoredVersion]:
-        """The versions that starts by this name get, the old one first."""
+        """Return the versions that starts with this pin can get, the old one first."""
         release = self.release_of(pin)
         if release is not None and release.share < SHARE_SCALE:
             return [self[release.old], self[release.new]]
@@ -156,27 +160,31 @@ class StoredWorkflow(Struct, array_like=True):
         return [] if isinstance(found, str) else [found.version]
 
     def displayed_version(self, label: str) -> int:
-        """Where people see a label: during a release at its new version. 0: there is none of this name."""
+        """Return the version to show for a label, which is the new one during a release. Return 0 for an
+        unknown label.
+        """
         release, found = self.release_of(label), self.effective_labels.get(label)
         return release.new if release is not None else found.version if found is not None else 0
 
     def labelled_versions(self) -> set[int]:
-        """The versions that a start by some label may get."""
+        """Return the versions that a start by label can get."""
         return {label.version for label in self.effective_labels.values()} | set(
             map(self.displayed_version, self.effective_labels)
         )
 
     def required_versions(self) -> set[int]:
-        """These, those that rollbacks lead to, and the newest, from which numbers go on."""
+        """Return the versions to retain: labelled ones, rollback targets, and the newest, which continues the
+        numbering.
+        """
         rollback_targets = [label.before for label in self.effective_labels.values()]
         return self.labelled_versions().union(*rollback_targets, [self.versions[-1].version])
 
     def put(self, version: StoredVersion) -> None:
-        """In the place of the one with its number."""
+        """Replace the version that has the same number."""
         self.versions[bisect_left(self.versions, version.version, key=_NUMBER)] = version
 
     def remove_versions(self, numbers: set[int]) -> None:
-        """These versions, which no label points to; rollbacks pass over them."""
+        """Remove versions that no label points to. Rollbacks then skip them."""
         self.labels = {
             name: VersionLabel(label.version, tuple(each for each in label.before if each not in numbers))
             for name, label in self.effective_labels.items()
@@ -184,7 +192,7 @@ class StoredWorkflow(Struct, array_like=True):
         self.versions = [each for each in self.versions if each.version not in numbers]
 
     def move_label(self, label: str, version: int, action: str, mover: MoveAuthor, now: float) -> None:
-        """Move a label on, if it is not there."""
+        """Point a label to a version and record the move, unless it already points there."""
         self.labels = self.effective_labels
         previous = self.labels.get(label, VersionLabel(0))
         if previous.version != version:
@@ -193,7 +201,7 @@ class StoredWorkflow(Struct, array_like=True):
             self.record_move(label, action, (previous.version, version), mover, now)
 
     def mark_rolled_back(self, label: str, version: int) -> None:
-        """A label has left this version as a bad one."""
+        """Record that a label was rolled back from this version, so that later rollbacks skip it."""
         if label == LIVE:
             self.put(replace(self[version], is_rolled_back=True))
         self.labels = self.effective_labels
@@ -217,17 +225,17 @@ class StoredWorkflow(Struct, array_like=True):
         del self.moves[:-moves_kept_max]
 
     def has_applied_call(self, key: str) -> bool:
-        """Was the call with this key carried out?"""
+        """Return whether the call with this idempotency key was already applied."""
         return key != "" and (key in self.idle_keys or any(move.mover.key == key for move in self.moves))
 
     def note_call(self, key: str) -> None:
-        """The call with this key is carried out, with a move or without."""
+        """Remember a call's idempotency key, even if the call moved no label."""
         if key and not self.has_applied_call(key):
             self.idle_keys = (*self.idle_keys, key)[-_IDLE_KEYS_KEPT:]
 
 
 class ResolvedVersion(Struct, frozen=True, gc=False):
-    """What a name has led to. `label` "": it was named by its number."""
+    """The result of `resolve`. `label` is "" if the version was requested by number."""
 
     version: StoredVersion
     label: str
@@ -236,7 +244,9 @@ class ResolvedVersion(Struct, frozen=True, gc=False):
 def resolve(
     workflow: StoredWorkflow | None, workflow_id: str, pin: VersionPin, draw: int
 ) -> ResolvedVersion | str:
-    """The version that a start by this name gets, or why there is none. `draw` counts during a release only."""
+    """Return the version that a start with this pin gets, or an error message. `draw` matters only during a
+    release.
+    """
     if workflow is None:
         return f"no workflow {workflow_id!r} is registered"
     if isinstance(pin, int):
@@ -257,13 +267,13 @@ def resolve(
     if release is not None and is_shared and draw < release.terms.shares[release.step]:
         number = release.new
     found = versions[-1]
-    if found.version != number and (found := versions[-2]).version != number:  # as a rule it is one of these
+    if found.version != number and (found := versions[-2]).version != number:  # usually one of the last two
         found = workflow[number]
     return ResolvedVersion(found, name)
 
 
 def draw_of(text: str) -> int:
-    """Of an execution's id or of a key: 0 <= draw < DRAWS. Without a key it is the last to get a new version."""
+    """Hash an execution id or a key to a number in `range(SHARE_SCALE)`. An empty key gets a new version last."""
     if not text:
         return SHARE_SCALE - 1
     return (crc32(text.encode("utf-8", "replace")) * _SCATTER & 0xFFFFFFFF) * SHARE_SCALE >> 32
@@ -289,8 +299,11 @@ def _not_found_message(workflow: StoredWorkflow, workflow_id: str, what: str) ->
 
 
 class WorkflowRows(Rows[str, StoredWorkflow]):
-    """By `tenants.key_of`. `releasing`: those with a release that has not ended. `touched`: by the batch under
-    way; no part of the state."""
+    """The table of workflows, keyed by `tenants.key_of`.
+
+    `releasing` has those with a running release. `touched` has those that the current batch changed, and is not
+    replicated.
+    """
 
     __slots__ = ("releasing", "touched")
 
@@ -313,12 +326,12 @@ class WorkflowRows(Rows[str, StoredWorkflow]):
         self.releasing.discard(key)
 
     def load(self, rows: Iterable[tuple[str, StoredWorkflow]]) -> None:
-        """See Rows."""
+        """Load the rows and find the running releases."""
         super().load(rows)
         self.releasing = {key for key, row in self.items() if row.running is not None}
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that versions, labels and releases are consistent."""
         assert self.releasing == {key for key, row in self.items() if row.running is not None}
         for row in self.values():
             numbers = list(map(_NUMBER, row.versions))
@@ -330,7 +343,7 @@ class WorkflowRows(Rows[str, StoredWorkflow]):
 
 
 class DeletedWorkflow(Struct, array_like=True, frozen=True, gc=False):
-    """Where the numbers of a deleted workflow go on. It belongs to the tenant."""
+    """The last version and move numbers of a tenant's deleted workflow, from which numbering continues."""
 
     version: int
     moved: int

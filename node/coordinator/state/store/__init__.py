@@ -1,16 +1,18 @@
-"""The stores under the state machine: written behind the log, in batches, each with its own applied index.
+"""The SQLite stores of the state machine. They are written after the log, in batches, each with its own index.
 
-- `stores.py`: opens both, flushes them in the background, says how far they are; read this first.
-- `flush.py`: one flush: what changed up to one applied index, encoded on the loop in slices, written in a thread.
-- `live.py`: `live.db`, a row per live execution and the tables beside it; snapshots are copies of it.
-- `history.py`: `history.db`, finished executions; searches, the gap that a snapshot leaves.
-- `audit.py`: the records of the audit log, in `history.db` too; retention and gap of their own.
-- `recordings.py`, `recording_rows.py`: the recordings of executions, live ones too; bounds and gap of their own.
-- `history_copy.py`: closing these gaps from another node.
-- `rewritten.py`: records that were sealed after their end, and which of two is the later one.
-- `retention.py`: what leaves `history.db`, and when; `spared.py`: what a hold keeps there.
-- `scrubbing.py`, `rebuilding.py`: both files written anew, without the bytes of what was deleted.
+- `stores.py`: Opens both stores, flushes them in the background, and reports their progress. Read this first.
+- `flush.py`: One flush, which is encoded in slices on the event loop and written in a thread.
+- `live.py`: `live.db`, with the live executions and all tables. Snapshots are copies of it.
+- `history.py`: `history.db`, with the finished executions and their searches.
+- `audit.py`, `records.py`: Audit records and feature records, also in `history.db`.
+- `recordings.py`, `recording_rows.py`: The recordings of live and finished executions.
+- `history_copy.py`: Fills the gaps that a snapshot leaves in history, audit log and recordings.
+- `copies.py`: Consistent copies of both stores, for backups.
+- `rewritten.py`: Records that were encrypted after their execution ended.
+- `retention.py`, `retention_exemptions.py`: Deletion of old history, and the exceptions for legal holds.
+- `analytics_backlog.py`: Executions that analytics has not ingested yet.
+- `scrubber.py`, `vacuum.py`: Rewrite both files so that no deleted bytes remain.
 
-The log is the truth: what a store has not written yet is replayed from there. `history.db` is always written first,
-so it is never behind `live.db`, and an execution that left the one is in the other.
+The log is the source of truth, and anything that a store has not written yet is replayed from it. `history.db` is
+always written first, so an execution that has left `live.db` is always in `history.db`.
 """

@@ -1,8 +1,10 @@
-"""Which executions of `history.db` the tables of analytics have yet to take over. Retention spares them, up to twice
-its bounds; what it removes even so is remembered as lost.
+"""Tracks the executions in `history.db` that analytics has not ingested yet.
 
-Within the transactions and the thread of HistoryStore. The rows belong to this node: no backup and no other node gets
-them.
+Retention exempts them up to twice its limits. Any that it deletes beyond that are recorded as lost. A *note* is a row
+that lists the executions of one write.
+
+This runs within the thread and the transactions of `HistoryStore`. The rows are local to this node, and are not in
+backups or copies.
 """
 
 from __future__ import annotations
@@ -24,22 +26,24 @@ _decode_numbers: Final = msgspec.msgpack.Decoder(list[int]).decode
 
 
 class AnalyticsBacklog(NamedTuple):
-    """What is to be taken over, as of the last transaction."""
+    """A summary of the executions to ingest, as of the last transaction."""
 
-    executions: int = 0  # that are noted
+    executions: int = 0  # listed in notes
     since: float = inf  # the earliest end among them
     low: float = inf  # the lowest number
-    older_below: int = 0  # all under this number may be there from before anything was noted
-    older_until: float = 0.0  # and have ended by then
-    lost: tuple[float, float] | None = None  # from when to when those ended that retention has removed
+    older_below: int = 0  # executions below this number may predate all notes
+    older_until: float = 0.0  # they had ended by this time
+    lost: tuple[float, float] | None = None  # range of end times of those that retention deleted
 
     def __bool__(self) -> bool:
         return bool(self.executions or self.older_below or self.lost)
 
 
 class IngestionProgress(msgspec.Struct, frozen=True):
-    """What is on disk in the tables: the notes up to `note`, the older ones from `older_below` on, and word of a
-    loss."""
+    """The data that analytics has stored durably.
+
+    It covers the notes up to `note`, the older executions from `older_below` on, and the report of the loss `lost`.
+    """
 
     note: int = 0
     older_below: int | None = None
@@ -48,19 +52,22 @@ class IngestionProgress(msgspec.Struct, frozen=True):
 
 
 class AnalyticsBacklogStore:
-    """Owner of both tables. Nothing is noted or spared before `begin`."""
+    """Writes the backlog tables. Nothing is tracked or exempt until `begin` is called."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
         self._is_on = False
-        self._pending = AnalyticsBacklog()  # with what the open transaction has done
-        self._note = 0  # none is used twice while this process lives
+        self._pending = AnalyticsBacklog()  # includes the open transaction
+        self._note = 0  # never reused within this process
         self.backlog = AnalyticsBacklog()
-        """Any thread may read it."""
+        """The committed backlog. Any thread may read it."""
 
     def begin(self, applied_index: int, *, is_new: bool) -> None:
-        """From now on. All that is here has to be looked at if the tables are new, or if a version without them has
-        written to the file."""
+        """Start tracking.
+
+        The whole history enters the backlog if the analytics tables are new, or if the file was written without
+        tracking.
+        """
         execute = self._connection.execute
         noted = execute("SELECT noted_index FROM untaken_older").fetchone()
         if is_new or noted is None or noted[0] != applied_index:
@@ -78,7 +85,7 @@ class AnalyticsBacklogStore:
         self.reload()
 
     def note(self, numbers: list[int], ends: Sequence[float]) -> None:
-        """These were written, and have ended then."""
+        """Add newly written executions and their end times to the backlog."""
         if not self._is_on or not numbers:
             return
         self._note += 1
@@ -90,19 +97,19 @@ class AnalyticsBacklogStore:
         )
 
     def noted_up_to(self, index: int) -> None:
-        """Nothing up to this entry of the log was written without a note."""
+        """Record that all writes up to this log entry were tracked."""
         if self._is_on:
             self._connection.execute("UPDATE untaken_older SET noted_index = ?", (index,))
 
     def retention_bounds(self, usual: tuple[float, int], doubled: tuple[float, int]) -> tuple[float, float]:
-        """(ended before, numbers up to) of what retention may remove."""
+        """Return (end time, number) up to which retention may delete executions."""
         known = self._pending
         if known.older_below:
             return doubled
         return max(doubled[0], min(usual[0], known.since)), max(doubled[1], min(usual[1], known.low - 1))
 
     def removed(self, gone: Sequence[tuple[int, float]]) -> None:
-        """Retention has removed these: (number, end)."""
+        """Record as lost those of the deleted (number, end time) executions that were still in the backlog."""
         known = self._pending
         lost = [
             (number, end)
@@ -114,7 +121,7 @@ class AnalyticsBacklogStore:
         ends = [end for _, end in lost] + list(known.lost or ())
         execute = self._connection.execute
         execute("UPDATE untaken_older SET lost_since = ?, lost_until = ?", (min(ends), max(ends)))
-        execute(  # so they are bounded as the history is
+        execute(  # keeps the notes bounded, like the history
             "DELETE FROM untaken WHERE note IN (SELECT note FROM untaken ORDER BY note LIMIT ?) "
             "AND high <= ? AND until <= ?",
             (len(lost), max(lost)[0], max(ends)),
@@ -122,7 +129,7 @@ class AnalyticsBacklogStore:
         self._pending = known._replace(lost=(min(ends), max(ends)))
 
     def release(self, ingested: IngestionProgress) -> None:
-        """Within a transaction; `reload` afterwards."""
+        """Remove ingested executions from the backlog. Call this in a transaction, and `reload` afterwards."""
         execute = self._connection.execute
         execute("DELETE FROM untaken WHERE note <= ?", (ingested.note,))
         if ingested.older_below is not None:
@@ -131,11 +138,11 @@ class AnalyticsBacklogStore:
             execute("UPDATE untaken_older SET lost_since = NULL, lost_until = NULL")
 
     def committed(self) -> None:
-        """The transaction is on disk."""
+        """Publish the backlog after a commit."""
         self.backlog = self._pending
 
     def reload(self) -> None:
-        """From the file."""
+        """Read the backlog from the file again."""
         if not self._is_on:
             return
         execute = self._connection.execute
@@ -150,7 +157,7 @@ class AnalyticsBacklogStore:
 
 
 def oldest_notes(connection: sqlite3.Connection, count_max: int) -> list[tuple[int, list[int]]]:
-    """(note, numbers) of some `count_max` executions, for whoever takes them over. Each note is whole."""
+    """Return the oldest notes as (note, execution numbers), for about `count_max` executions. Notes are not split."""
     found = connection.execute("SELECT note, numbers FROM untaken ORDER BY note")
     notes = []
     for note, encoded in found:

@@ -1,14 +1,14 @@
-"""The records of the audit log in `history.db`, and what is cut off or missing of them.
+"""Stores audit records in `history.db`, and tracks which ones are deleted or missing.
 
-The chain's head is in the replicated state; the records come with each flush, in the transaction that writes ended
-executions. Three places matter:
+The head of the chain is in the replicated state. Records are written with each flush, in the same transaction as ended
+executions. Three positions matter:
 
-    start   behind which record the chain can be followed here: what was before is in segments (audit_segments.py), is
-            cut by retention, or was never here
-    gap     records that came with a snapshot's entries, and are copied from another node, oldest first
-    head    the last record; the state knows its hash
+- start: The record after which the chain can be verified here. Earlier records are in segments, were deleted by
+  retention, or never reached this node.
+- gap: Records that a snapshot skipped. They are copied from another node, oldest first.
+- head: The last record, whose hash is in the state.
 
-Each copied record must fit the chain, so a node cannot be given a wrong past.
+Every copied record must match the chain, so another node cannot supply a false history.
 """
 
 from __future__ import annotations
@@ -36,27 +36,27 @@ CREATE TABLE IF NOT EXISTS audit_gap (one INTEGER PRIMARY KEY CHECK (one = 1), n
   last INTEGER NOT NULL, hash BLOB NOT NULL)
 """
 _ROWS: Final = (
-    "SELECT number, at, tenant, CAST(record AS BLOB), CAST(hash AS BLOB) FROM audit"  # whoever wrote them
+    # bytes, whichever type they were written as
+    "SELECT number, at, tenant, CAST(record AS BLOB), CAST(hash AS BLOB) FROM audit"
 )
 _TEXT: Final = "CAST(record AS BLOB)"
 _INSERT: Final = "INSERT OR REPLACE INTO audit VALUES {}"
 _ROW_BYTES: Final = 100  # of a row without its record
-_RETENTION_ROWS_MIN: Final = (
-    2_000  # rows that retention may remove with one flush; or twice as many as it adds
-)
-_RELEASED_MAX: Final = 5_000  # rows that go in one transaction: some 15 ms, for which a flush may wait
-_FREE_PAGES_MAX: Final = 128_000  # 500 MB: what the next segment does not need again goes back to the disk
+# rows that retention may delete per flush, or twice the number added if more
+_RETENTION_ROWS_MIN: Final = 2_000
+_RELEASED_MAX: Final = 5_000  # rows deleted per transaction; may delay a flush by about 15 ms
+_FREE_PAGES_MAX: Final = 128_000  # 500 MB for reuse by the next segment; the rest is returned to the disk
 
 
 class ChainPosition(Struct, array_like=True, frozen=True):
-    """The chain had this hash at this record."""
+    """A record number, and the hash of the chain at that record."""
 
     number: int
     hash: bytes
 
 
 class AuditGap(Struct, frozen=True):
-    """Records `next` to `last` are not here; `hash` is that of the last."""
+    """The missing records `next` to `last`. `hash` is the chain hash at `last`."""
 
     next: int
     last: int
@@ -64,36 +64,36 @@ class AuditGap(Struct, frozen=True):
 
 
 class AuditRange(Struct, array_like=True, frozen=True):
-    """Records behind `start`, oldest first. `start` is later than asked for where the older ones were cut off."""
+    """The records after `start`, oldest first. `start` is later than requested if older records were deleted."""
 
     start: ChainPosition
     rows: list[AuditRow]
 
 
 class AuditStore:
-    """The writing side: within the transactions and the thread of HistoryStore."""
+    """Writes audit records, within the thread and the transactions of `HistoryStore`."""
 
     def __init__(self, connection: sqlite3.Connection, *, keep_s: float, keep_count_max: int) -> None:
         self._connection = connection
         self._keep_ms = keep_s * 1000
         self._keep_count_max = keep_count_max
         self.gap: AuditGap | None = None
-        """What is missing; None: nothing."""
+        """The missing records, or None."""
         self.reload()
 
     def reload(self) -> None:
-        """Read the place of the gap again, after a transaction that was rolled back."""
+        """Reload the gap after a transaction was rolled back."""
         row = self._connection.execute("SELECT next, last, hash FROM audit_gap").fetchone()
         self.gap = AuditGap(*row) if row else None
 
     def write(self, rows: list[AuditRow], now: float) -> None:
-        """Add records, and cut off old ones. Equal rows may come again, after a restart."""
+        """Add records and delete expired ones. The same rows may be written again after a restart."""
         insert_rows(self._connection, _INSERT, list(map(astuple, rows)), blob=3)
         if self.gap is None:
             self._apply_retention(now * 1000 - self._keep_ms, max(_RETENTION_ROWS_MIN, 2 * len(rows)))
 
     def _apply_retention(self, before_ms: float, count_max: int) -> None:
-        """Retention, a bounded piece of it. One look at the oldest row decides whether the others are looked at."""
+        """Delete up to `count_max` expired records. If the oldest has not expired, no others are read."""
         first = self._connection.execute(
             "SELECT number, at, (SELECT max(number) FROM audit) FROM audit ORDER BY number LIMIT 1"
         ).fetchone()
@@ -115,7 +115,10 @@ class AuditStore:
             self._set_start(end)
 
     def release(self, position: ChainPosition) -> bool:
-        """The records up to here are in segments: the start moves, and some of their rows go. False: more are left."""
+        """Advance the start to a position that segments now cover, and delete some of the rows up to it.
+
+        Return False if more rows remain to be deleted.
+        """
         if self.gap is not None:
             return True
         connection = self._connection
@@ -139,7 +142,7 @@ class AuditStore:
             self._connection.execute("INSERT OR REPLACE INTO audit_start VALUES (1, ?, ?)", astuple(position))
 
     def detect_gap(self, head: ChainPosition) -> None:
-        """The state is at `head`, by a snapshot or from live.db: what is not here of the log before it is a gap."""
+        """Record a gap if records are missing before `head`, the position loaded from a snapshot or from `live.db`."""
         last = self._connection.execute("SELECT max(number) FROM audit").fetchone()[0] or 0
         last = max(last, start_of(self._connection).number)
         if last < head.number:
@@ -153,20 +156,20 @@ class AuditStore:
         self.gap = gap
 
     def give_up_gap(self) -> None:
-        """Nobody has these records any more: the chain can be followed from behind them."""
+        """Move the start past the gap, because no node has those records any more."""
         if self.gap is not None:
             self._set_start(ChainPosition(self.gap.last, self.gap.hash))
             self._set_gap(None)
 
     def copy_in(self, found: AuditRange) -> int:
-        """Add what another node has of the gap, if it fits the chain here. Raises Unavailable when it does not."""
+        """Add records of the gap from another node. Raises `Unavailable` if they do not match the local chain."""
         gap = self.gap
         if gap is None:
             return 0
         before = chain_position_at(self._connection, gap.next - 1)
         start = found.start
         if start.number > gap.last:
-            self.give_up_gap()  # retention has cut there what is missing here
+            self.give_up_gap()  # the other node's retention has deleted the missing records
             return 0
         if start.number < gap.next - 1 or (not found.rows and start.number < gap.last):
             raise Unavailable(f"another node sent records from {start.number + 1}, not from {gap.next} on")
@@ -191,13 +194,13 @@ class AuditStore:
 
 
 def start_of(connection: sqlite3.Connection) -> ChainPosition:
-    """Behind which record the chain can be followed."""
+    """Return the position after which the chain can be verified."""
     row = connection.execute("SELECT number, hash FROM audit_start").fetchone()
     return ChainPosition(*row) if row else ChainPosition(0, START)
 
 
 def chain_position_at(connection: sqlite3.Connection, number: int) -> ChainPosition | None:
-    """The chain at this record; None when that is not here."""
+    """Return the chain position at this record, or None if the record is not stored here."""
     start = start_of(connection)
     if number == start.number:
         return start
@@ -206,7 +209,7 @@ def chain_position_at(connection: sqlite3.Connection, number: int) -> ChainPosit
 
 
 def read_range(connection: sqlite3.Connection, after: int, up_to: int, bytes_max: int) -> AuditRange:
-    """Records behind `after` up to `up_to`, oldest first; ends once it has `bytes_max` bytes."""
+    """Return the records from `after` (exclusive) to `up_to`, oldest first, stopping once `bytes_max` is reached."""
     start = start_of(connection)
     if after > start.number:
         start = chain_position_at(connection, after) or start
@@ -234,7 +237,7 @@ def _read_transaction(connection: sqlite3.Connection) -> Iterator[None]:
 
 
 def bounds_of(connection: sqlite3.Connection) -> tuple[int, int]:
-    """(the start, the last record)"""
+    """Return the numbers of the start and of the last record."""
     with _read_transaction(connection):
         return _bounds(connection)
 
@@ -247,9 +250,10 @@ def _bounds(connection: sqlite3.Connection) -> tuple[int, int]:
 def read_lines(
     connection: sqlite3.Connection, after: int, up_to: int, count: int
 ) -> tuple[ChainPosition, bytes, ChainPosition]:
-    """(start, texts with line feeds between them, end) of records behind `after`, or behind the start.
+    """Return (start, newline-separated texts, end) for the records that follow `after` or the start.
 
-    One value, not rows: for each of those the thread would have to wait for the interpreter."""
+    The texts are fetched as one value, because the thread would have to wait for the GIL for each row.
+    """
     with _read_transaction(connection):
         start = start_of(connection)
         if after > start.number:
@@ -272,10 +276,13 @@ def read_matching(
     is_rising: bool,
     count: int,
 ) -> tuple[int, list[bytes]]:
-    """(the start, texts behind it that may have one of each list of needles). Several begin with a field's name."""
+    """Return the start, and the record texts after it that may contain one needle from each list.
+
+    The needles in one list must share a prefix, which is the name of a field.
+    """
     where = ["number >= ? AND number <= ?", *(["tenant = ?"] if tenant is not None else [])]
     values: list[str | bytes] = [tenant] if tenant is not None else []
-    for any_of in needles:  # one look at the text, however many they are: what follows their common beginning
+    for any_of in needles:  # Search once for the common prefix, and compare what follows it.
         size = min(map(len, any_of))
         where.append(f"substr({_TEXT}, instr({_TEXT}, ?), {size}) IN ({', '.join('?' * len(any_of))})")
         values += [commonprefix(list(any_of)), *(needle[:size] for needle in any_of)]  # noqa: RUF071 - no paths
@@ -285,7 +292,7 @@ def read_matching(
         if is_rising and first <= start:
             return start, []
         [lines] = connection.execute(
-            "SELECT CAST(group_concat(record, char(10)) AS BLOB) FROM "  # noqa: S608 - our own words
+            "SELECT CAST(group_concat(record, char(10)) AS BLOB) FROM "  # noqa: S608 - our own SQL
             f"(SELECT record FROM audit WHERE {' AND '.join(where)} ORDER BY {order} LIMIT ?)",
             (max(first, start + 1), last, *values, count),
         ).fetchone()
@@ -293,7 +300,7 @@ def read_matching(
 
 
 def last_before(connection: sqlite3.Connection, ms: float) -> tuple[int, int]:
-    """(the start, the last record before this time, or the start): times never fall."""
+    """Return the start, and the last record before this time (or the start again). Record times never decrease."""
     with _read_transaction(connection):
         start, high = _bounds(connection)
         low = start

@@ -1,10 +1,12 @@
-"""Copies of both stores at one applied index while they are written, and how a copy becomes stores again.
+"""Makes consistent copies of both stores while they are in use, and restores stores from a copy.
 
-The moment is fixed in the writers' own thread, between two flushes, where both files are at the same index. `live.db`
-is then read from one transaction. `history.db` is read page by page without one, so a slow reader keeps no WAL from
-being reset: a row belongs to the moment if its execution had been accepted then and was not live, and such a row does
-not change any more; that of one that is retried and ends anew is kept aside until the copy is made. What retention
-removes meanwhile is missing from the copy, as it soon would be anyway.
+The copy's index is fixed in the writer thread between two flushes, when both files are at the same index. `live.db` is
+then read in one transaction. `history.db` is read page by page without one, so that a slow reader does not prevent its
+WAL from being reset.
+
+A history row belongs to the copy if its execution had been accepted and was not live at that index. Such a row no
+longer changes, unless the execution is retried and ends again; then the old row is retained until the copy is done.
+Rows that retention deletes meanwhile are missing from the copy.
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ _COLUMNS: Final = {
 }
 _PAGE_BYTES: Final = 256 * 1024
 _PAGE_ROWS: Final = 1000
-_RESTORE_CACHE_KIB: Final = 192 * 1024  # subjects come in no order: room for five million
+_RESTORE_CACHE_KIB: Final = 192 * 1024  # subjects arrive unordered; enough for five million
 _WAIT_S: Final = 60.0
 _POLL_INTERVAL_S: Final = 0.005
 _frame_decoder: Final = msgspec.msgpack.Decoder(tuple[str, list[list[Any]]])
@@ -56,8 +58,11 @@ Frame = tuple[str, list[Any]]
 
 
 class StoreCopy:
-    """Everything at `index`. Read `live_frames` to its end, then `history_frames`; `close` at the end. Blocks; one
-    thread at a time."""
+    """A copy of both stores at `index`.
+
+    Read all of `live_frames`, then `history_frames`, and then call `close`. The methods block, and only one thread may
+    use them at a time.
+    """
 
     def __init__(
         self,
@@ -68,7 +73,7 @@ class StoreCopy:
         history: HistoryStore,
         excluded: frozenset[str],
     ) -> None:
-        """*(the writers' thread)* `history` keeps what is replaced until `close`."""
+        """Start the copy in the writer thread. `history` retains replaced rows until `close`."""
         self._excluded = excluded
         self.index = index
         self.directory = history.path.parent
@@ -77,7 +82,9 @@ class StoreCopy:
         self._chunks = chunks
         self._history = open_reader(history.path)
         self.audit_start = start_of(self._history).number
-        """Up to here the audit log is in segments, or gone. No more moves there until `close`."""
+        """The last audit record that is in a segment or deleted. No further rows are released to segments until
+        `close`.
+        """
         self._copies = history.copies
         self._copies.add(self)
         self._accepted = 0
@@ -85,7 +92,7 @@ class StoreCopy:
         self._live = array("Q")
 
     def close(self) -> None:
-        """Let go of the files."""
+        """Close the files."""
         self._copies.discard(self)
         close = getattr(self._chunks, "close", None)
         if close is not None:
@@ -93,7 +100,7 @@ class StoreCopy:
         self._history.close()
 
     def live_frames(self) -> Iterator[Frame]:
-        """Rows of live.db by table, without the tables that are left out."""
+        """Yield the rows of `live.db` by table, except for the excluded tables."""
         for chunk in self._chunks:
             table, rows = _frame_decoder.decode(memoryview(chunk)[_FRAME_HEADER_BYTES:])
             if table in self._excluded:
@@ -109,7 +116,7 @@ class StoreCopy:
             self._live = array("Q", sorted(self._live))
 
     def history_frames(self) -> Iterator[Frame]:
-        """Executions that had ended, oldest first, then the plans of history.db, then the audit log."""
+        """Yield the ended executions, oldest first, then the plans, the feature records and the audit log."""
         after = 0
         while True:
             rows, after, more = self._page("executions", "number", after, limit=self._accepted)
@@ -140,12 +147,12 @@ class StoreCopy:
             if not more:
                 break
         if start := self._history.execute("SELECT one, number, hash FROM audit_start").fetchall():
-            yield "audit_start", start  # read last: retention may have cut records off meanwhile
+            yield "audit_start", start  # read last, because retention may have advanced it
 
     def _page(
         self, table: str, key: str, after: Any, *, limit: int | None
     ) -> tuple[list[tuple[Any, ...]], Any, bool]:
-        """(some rows behind `after`, the last one's key, whether there may be more)"""
+        """Return (the next rows after the key `after`, the last row's key, whether there may be more)."""
         bound = "" if limit is None else f"AND {key} <= {limit}"
         sources = rewritten.as_of(self.now) if table == "executions" else {table: ""}
         selects = [
@@ -175,9 +182,9 @@ class StoreCopy:
 async def begin_copy(
     stores: Stores, target: int, request_flush: Callable[[], None], *, wait_s: float = _WAIT_S
 ) -> StoreCopy:
-    """A copy of everything up to the entry `target`, at least. `ask_flush`: to bring the stores up to the state.
+    """Start a copy that includes at least the log entry `target`. `request_flush` triggers a flush of the stores.
 
-    Raises Unavailable when the stores cannot be brought up to the state in time; the text says why.
+    Raises `Unavailable` if the history is incomplete, or the stores do not catch up in time.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + wait_s
@@ -200,10 +207,10 @@ async def begin_copy(
 
 
 def _copy_now(stores: Stores, target: int) -> StoreCopy | None:
-    """(the writers' thread, so neither file changes meanwhile)"""
+    """Start a copy if both files are ready. This runs in the writer thread, so neither changes meanwhile."""
     index, chunks = stores._live.begin_snapshot()
     if index != stores._history.applied_index or index < target:
-        # One file was written and the other not yet; the next flush makes them even.
+        # Only one file has been written. The next flush brings both to the same index.
         close = getattr(chunks, "close", None)
         if close is not None:
             close()
@@ -223,7 +230,7 @@ def _excluded_tables(tables: Tables) -> frozenset[str]:
 
 
 def install_live(directory: Path, frames: Iterable[Frame], schema: Schema) -> tuple[State, int]:
-    """Make live.db of a new data directory; the state that it holds, and its applied index."""
+    """Create `live.db` in a new data directory, and return its state and applied index."""
     store = LiveStore(directory / "live.db", level=schema.level, tables=schema.tables)
     try:
         store._connection.execute(f"PRAGMA cache_size=-{_RESTORE_CACHE_KIB}")
@@ -240,7 +247,7 @@ def _live_bytes(frames: Iterable[Frame], excluded: frozenset[str]) -> Iterator[b
 
 
 def live_chunks(directory: Path, schema: Schema) -> Iterator[bytes]:
-    """live.db as the chunks of a snapshot."""
+    """Yield `live.db` as the chunks of a snapshot."""
     store = LiveStore(directory / "live.db", level=schema.level, tables=schema.tables)
     try:
         yield from store.begin_snapshot()[1]
@@ -249,7 +256,9 @@ def live_chunks(directory: Path, schema: Schema) -> Iterator[bytes]:
 
 
 def install_history(directory: Path, frames: Iterable[Frame], index: int) -> None:
-    """Make history.db of a new data directory. Not durable before its file is synced. Raises sqlite3.Error."""
+    """Create `history.db` in a new data directory. It is not durable until the file is synced. Raises
+    `sqlite3.Error`.
+    """
     store = HistoryStore(directory / "history.db", keep_s=float("inf"), keep_count_max=1 << 62)
     try:
         connection = store._connection

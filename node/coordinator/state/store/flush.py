@@ -1,8 +1,8 @@
-"""One flush: everything that changed since the last one, as it was at one applied index.
+"""One flush: all changes since the previous flush, as of one applied index.
 
-Making the job fixes the index and takes the lists; `encode_some` encodes rows in slices, between which entries go on
-being applied. An execution that is about to change before its turn is encoded first (`State.changing`), so that all
-rows are of the same index. The finished job is plain data for a thread; it is written until it succeeds.
+Creating the job fixes the index and takes the lists of changes. `encode_some` then encodes rows in slices, and log
+entries are applied in between. An execution that is about to change is encoded first (`State.before_change`), so all
+rows reflect the same index. The completed job is plain data, which a thread writes, retrying until it succeeds.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from node.tenants import key_of
 
 
 class FinishedRow(msgspec.Struct, gc=False):
-    """A line of history: searchable columns, and the whole record."""
+    """A history row, with searchable columns and the whole encoded execution."""
 
     number: int
     id: str
     status: str
-    workflow_id: str  # as `tenants.key_of` has it, so that the row says whose it is
+    workflow_id: str  # from `tenants.key_of`, so it includes the tenant
     created_at: float
     started_at: float
     finished_at: float
@@ -39,7 +39,7 @@ class FinishedRow(msgspec.Struct, gc=False):
 
 
 def finished_row(x: Execution, steps_total: int) -> FinishedRow:
-    """The line for an execution that has ended."""
+    """Return the history row of an ended execution."""
     return FinishedRow(
         x.number,
         x.id,
@@ -58,7 +58,7 @@ def finished_row(x: Execution, steps_total: int) -> FinishedRow:
 
 
 class FlushJob:
-    """What one flush writes. Built on the loop, written by the store's thread, never changed once complete."""
+    """The data of one flush. It is built on the event loop, and is immutable once the store's thread receives it."""
 
     __slots__ = (
         "accepted",
@@ -93,7 +93,10 @@ class FlushJob:
         tables: Tables = CORE,
         exemptions: RetentionExemptions = NO_EXEMPTIONS,
     ) -> None:
-        """Fix the moment. `accepted_before`: executions accepted up to the flush before; later ones have no row."""
+        """Capture the changes up to `index`.
+
+        `accepted_before` is the number of executions accepted as of the previous flush. Later ones have no row yet.
+        """
         assert not state.frozen, "one flush at a time"
         assert not state.images, "one flush at a time"
         self.index = index
@@ -124,7 +127,7 @@ class FlushJob:
         """(table, rows to put, keys to delete)"""
 
     def encode_some(self, state: State, *, count_max: int) -> bool:
-        """Encode up to so many rows; True when the job is complete."""
+        """Encode up to `count_max` rows, and return whether the job is complete."""
         frozen = state.frozen
         while frozen and count_max > 0:
             number, execution = frozen.popitem()

@@ -1,12 +1,11 @@
-"""`history.db`: executions that have ended: columns to search by, and the whole record of each. And the audit log,
-and recordings.
+"""`history.db`, which stores ended executions with searchable columns, the audit log, and recordings.
 
-Not part of snapshots. Written before `live.db`, by the same thread; read through a connection of its own, by another.
-Equal rows may be written again (a replay of the log), which changes nothing.
+The file is not part of snapshots. It is written before `live.db` by the same thread, and read by another thread with
+its own connection. Writing the same rows again, as a log replay does, changes nothing.
 
-A replica that was given a snapshot has a **gap**: what ended in the entries that it never saw. The gap is on disk
-before the snapshot takes effect, and is closed page by page from a node whose history is whole (`history_copy.py`):
-every page and the place after it are one transaction.
+A replica that installed a snapshot has a *gap*: the executions that ended in log entries that it never saw. The gap is
+saved before the snapshot takes effect, and is filled page by page from a node with a complete history
+(`history_copy.py`). Each page is committed together with the new position.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, Ret
 from node.coordinator.state.store.sqlite import insert_rows, open_database, open_reader
 from node.tenants import key_of, name_of
 
-_FORMAT: Final = 2  # 1 had no gap: it was whole
+_FORMAT: Final = 2  # format 1 had no gap and was always complete
 _FORMATS_READ: Final = (1, 2)
 _COLUMNS: Final = """number INTEGER PRIMARY KEY, id TEXT NOT NULL, status TEXT NOT NULL, workflow_id TEXT NOT NULL,
   created_at REAL NOT NULL, started_at REAL NOT NULL, finished_at REAL NOT NULL, tags TEXT, error TEXT,
@@ -61,43 +60,46 @@ _SUMMARY: Final = (
     "steps_done"
 )
 RETENTION_ROWS_PER_FLUSH: Final = 2000
-"""Rows looked at for removal with one flush, some 5 ms; or twice as many as it adds: what is kept has to be bounded."""
+"""The rows that retention checks per flush (about 5 ms), or twice the number added, so that it always keeps up."""
 
 _ROW_BYTES: Final = 200  # of a row without its record
-NUMBER_MAX: Final = (1 << 63) - 1  # what sqlite can hold
+NUMBER_MAX: Final = (1 << 63) - 1  # the largest SQLite integer
 _UNBOUNDED: Final = RecordingLimits(NUMBER_MAX, NUMBER_MAX, float("inf"))
 
 
 SEARCHED_ROWS_MAX: Final = 20_000
-"""Rows that one search looks at where no index helps: some 50 ms of the history's thread."""
+"""The maximum rows that a search scans without an index. This takes about 50 ms of the history thread."""
 
 
 _TAGGED: Final = "tags CROSS JOIN executions ON executions.number = tags.number"
-"""In the order of the tag's own index (CROSS JOIN keeps SQLite to it): what is not on the page is not looked at."""
+"""A join that forces SQLite to follow the tag index, so that it reads only the rows of the requested page."""
 _IS_DEFAULT_TENANT: Final = f"(instr(workflow_id, '/') = 0 OR workflow_id LIKE '{DEFAULT_TENANT}/%')"
 _PUT_PLAN: Final = """
 INSERT INTO plans VALUES (?, ?, ?, ?) ON CONFLICT (hash) DO UPDATE SET last_used = max(last_used, excluded.last_used),
     control = CASE WHEN length(excluded.control) > length(control) THEN excluded.control ELSE control END
 """
-"""A plan from below feature level 8 may have got its marks since."""
+"""Upserts a plan. The longer control plan wins, as one from below feature level 8 may have gained classifications."""
 
 
 class HistoryFilter(NamedTuple):
-    """What a list is narrowed to; None: any. `text` is a part of the id, workflow, error or tags."""
+    """A filter for listing executions. None matches all. `text` is a substring of the id, workflow, error or tags."""
 
     status: str | None = None
     workflow_id: str | None = None
     tag: tuple[str, str] | None = None
     text: str | None = None
-    since: float | None = None  # of its acceptance
+    since: float | None = None  # compared with the time of acceptance
     until: float | None = None
     tenant: str | None = None
-    is_visible: Callable[[str], bool] | None = None  # which workflows are there for whoever asks
+    is_visible: Callable[[str], bool] | None = None  # whether the caller may see a workflow
 
 
 class HistoryGap(Struct, frozen=True):
-    """What may be missing: executions that ended up to entry `log_index`, at cluster time `since` or later, with an
-    acceptance number below `below`. Copying lowers `below`."""
+    """The executions that may be missing from the history.
+
+    They ended by log entry `log_index`, at cluster time `since` or later, and have numbers less than `below`. Copying
+    lowers `below`.
+    """
 
     log_index: int
     since: float
@@ -131,33 +133,33 @@ class HistoryPlan(Struct, array_like=True, frozen=True, gc=False):
 
 
 class HistoryPage(Struct, array_like=True, frozen=True):
-    """Rows, highest number first. `below`: where the next page begins; None: this was the last."""
+    """A page of rows, highest number first. `below` is where the next page starts, or None on the last page."""
 
     rows: list[HistoryRow]
     plans: list[HistoryPlan]
     below: int | None
-    records: list[FeatureRecord] = []  # of the places that the page goes through
-    rewritten: dict[int, float] = {}  # by number: when a record was written anew
+    records: list[FeatureRecord] = []  # feature records in the page's range of numbers
+    rewritten: dict[int, float] = {}  # execution number -> when its record was rewritten
 
 
 def tag_text(key: str, value: str) -> str:
-    """A tag as it is indexed."""
+    """Return the indexed form of a tag."""
     return f"{key}\x1f{value}"
 
 
 def tags_of(tags: dict[str, str] | None, workflow_id: str) -> list[str]:
-    """What a row is found by: its tags, and its tenant if that is not the default one."""
+    """Return a row's index terms: its tags, and its tenant unless that is the default one."""
     found = [tag_text(*tag) for tag in (tags or {}).items()]
     tenant, _ = name_of(workflow_id)
     return found if tenant == DEFAULT_TENANT else [*found, _tenant_tag(tenant)]
 
 
 def _tenant_tag(tenant: str) -> str:
-    return tag_text("", tenant)  # tags of people have a name
+    return tag_text("", tenant)  # user tags never have an empty name
 
 
 class HistoryStore:
-    """The writing side; one thread at a time."""
+    """Writes `history.db`. Only one thread may use it at a time."""
 
     def __init__(
         self,
@@ -177,9 +179,10 @@ class HistoryStore:
         self.applied_index: int = found[0] if found else 0
         row = self._connection.execute("SELECT log_index, since, below FROM gap").fetchone()
         self.gap: HistoryGap | None = HistoryGap(*row) if row else None
-        self.copies: WeakSet[object] = WeakSet()  # one whose asker was cancelled is never closed
-        """Copies being made. Meanwhile the table `replaced` keeps the rows of executions that were retried and have
-        ended anew: a copy of an earlier moment needs them."""
+        self.copies: WeakSet[object] = WeakSet()  # weak: a cancelled caller never closes its copy
+        """The copies in progress. While there are any, the table `replaced` retains the old rows of retried
+        executions.
+        """
         self.analytics_backlog = analytics_backlog.AnalyticsBacklogStore(self._connection)
         self.recordings = RecordingStore(self._connection, recordings)
         self._retention = HistoryRetention(
@@ -193,11 +196,11 @@ class HistoryStore:
         self.audit = audit.AuditStore(self._connection, keep_s=audit_keep_s, keep_count_max=audit_keep_max)
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the file."""
         self._connection.close()
 
     def write(self, job: FlushJob) -> None:
-        """All of the job, or nothing (sqlite3.Error)."""
+        """Write a flush job atomically. Raises `sqlite3.Error`."""
         connection = self._connection
         copies = bool(self.copies)
         connection.execute("BEGIN IMMEDIATE")
@@ -266,7 +269,7 @@ class HistoryStore:
         self.analytics_backlog.committed()
 
     def release_ingested(self, ingested: analytics_backlog.IngestionProgress) -> None:
-        """The tables of analytics have these; all or nothing (sqlite3.Error)."""
+        """Atomically remove ingested executions from the analytics backlog. Raises `sqlite3.Error`."""
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         try:
@@ -278,8 +281,10 @@ class HistoryStore:
             self.analytics_backlog.reload()
 
     def mark_gap(self, index: int, *, since: float) -> None:
-        """A snapshot of entry `index` is about to replace the state, which was whole up to cluster time `since`: what
-        ended between does not come through the log."""
+        """Record a gap before a snapshot at `index` replaces the state, which is complete up to cluster time `since`.
+
+        Executions that ended in between will not arrive through the log.
+        """
         if index <= self.applied_index:
             return
         with self._changing_recordings():
@@ -289,7 +294,10 @@ class HistoryStore:
         self._set_gap(HistoryGap(index, since, NUMBER_MAX))
 
     def recordings_after_snapshot(self, *, accepted: int, live_recordings: Collection[int] | None) -> None:
-        """Before `skip_to`. See `RecordingStore.after_snapshot`; None: the cluster's level has no recordings."""
+        """Call `RecordingStore.after_snapshot` in a transaction. Call this before `skip_to`.
+
+        `live_recordings` is None if the cluster's feature level has no recordings.
+        """
         with self._changing_recordings():
             if live_recordings is None:
                 self.recordings.close_gap()
@@ -310,8 +318,10 @@ class HistoryStore:
             self.recordings.end_transaction(is_committed=is_committed)
 
     def skip_to(self, index: int, *, accepted: int = NUMBER_MAX - 1) -> None:
-        """What ended up to `index` is here, or in the gap that was marked. `accepted` executions had been accepted up
-        to there."""
+        """Advance the applied index. Every execution that ended by `index` must be stored or in the recorded gap.
+
+        `accepted` is the number of executions accepted up to that index.
+        """
         self.applied_index = max(index, self.applied_index)
         self._connection.execute("INSERT OR REPLACE INTO meta VALUES (1, ?)", (self.applied_index,))
         self.analytics_backlog.noted_up_to(self.applied_index)
@@ -325,7 +335,7 @@ class HistoryStore:
         self.gap = gap
 
     def close_gap(self) -> None:
-        """Nothing is missing, or nobody has it any more."""
+        """Remove all gaps, because nothing is missing or no node has it any more."""
         self._connection.execute("DELETE FROM gap")
         self.gap = None
         self.audit.give_up_gap()
@@ -340,10 +350,10 @@ class HistoryStore:
         now: float,
         exemptions: RetentionExemptions = NO_EXEMPTIONS,
     ) -> int:
-        """Add what is not here, and remember the place; all or nothing (sqlite3.Error). Returns the rows added.
+        """Atomically add a page's missing rows and advance the gap. Return the number of rows added.
 
-        What retention would remove is left out. When the gap is not `gap` any more (another snapshot came), its place
-        is left alone.
+        Rows that retention would delete are skipped. If another snapshot has replaced `gap`, the position is not
+        advanced. Raises `sqlite3.Error`.
         """
         connection = self._connection
         next_gap = gap
@@ -361,7 +371,7 @@ class HistoryStore:
             self.recordings.block_after_reencryption(self.recordings.of_executions(reencrypted), now=now)
             self.recordings.enforce_limits(now, added=0)
             connection.executemany(
-                "DELETE FROM executions WHERE id = ? AND number < ?",  # retried since, and ended anew
+                "DELETE FROM executions WHERE id = ? AND number < ?",  # retried since, and ended again
                 [(row.id, row.number) for row in rows],
             )
             rewritten.before_copy(connection, page.rows, page.rewritten)
@@ -383,7 +393,7 @@ class HistoryStore:
                 _PUT_PLAN,
                 [(plan.hash, plan.control, plan.payload, now) for plan in page.plans],
             )
-            # A record may come pages before its execution: which of them are spared is left to retention.
+            # A record may arrive pages before its execution, so retention decides later which ones are exempt.
             records.write(
                 connection, [row for row in page.records if exemptions or row.at >= now - self._keep_s]
             )
@@ -407,14 +417,17 @@ class HistoryStore:
         return added
 
     def copy_recordings(self, page: RecordingsPage, gap: RecordingsGap, *, flushed_at: float) -> None:
-        """A page and the place after it; all or nothing (sqlite3.Error). Nothing if another snapshot has come."""
+        """Atomically add a page of recordings and advance the gap, unless another snapshot has replaced it.
+
+        Raises `sqlite3.Error`.
+        """
         if self.recordings.gap == gap:
             with self._changing_recordings():
                 self.recordings.copy_in(page, flushed_at=flushed_at)
                 self.recordings.enforce_limits(flushed_at, added=len(page.heads))
 
     def copy_audit(self, found: audit.AuditRange) -> int:
-        """Records of the audit log from another node; all or nothing. Returns how many. See `AuditStore.copy_in`."""
+        """Atomically add audit records from another node, and return their number. See `AuditStore.copy_in`."""
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         try:
@@ -428,7 +441,7 @@ class HistoryStore:
         return added
 
     def forget_replaced(self) -> bool:
-        """Drop the rows that were kept aside for copies. False: one is still being made."""
+        """Delete the rows that were retained for copies. Return False if a copy is still in progress."""
         if self.copies:
             return False
         self._connection.execute("DELETE FROM replaced")
@@ -436,21 +449,21 @@ class HistoryStore:
 
 
 class HistoryReader:
-    """The reading side; its methods block, one thread at a time."""
+    """Reads `history.db`. The methods block, and only one thread may use them at a time."""
 
     def __init__(self, path: Path) -> None:
         self._connection = open_reader(path)
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the file."""
         self._connection.close()
 
     def drop_cache(self) -> None:
-        """Drop what is in memory of the file."""
+        """Drop SQLite's cached pages of the file."""
         self._connection.execute("PRAGMA shrink_memory")
 
     def record(self, execution_id: str) -> tuple[bytes, bytes] | None:
-        """(encoded execution, encoded control plan) of one that has ended."""
+        """Return (encoded execution, encoded control plan) for an ended execution, or None."""
         row: tuple[bytes, bytes] | None = self._connection.execute(
             "SELECT record, control FROM executions JOIN plans ON plans.hash = executions.plan WHERE id = ?",
             (execution_id,),
@@ -486,8 +499,10 @@ class HistoryReader:
     def page(
         self, *, below: int, since: float, plans_known: set[bytes], scan_max: int, bytes_max: int
     ) -> HistoryPage:
-        """Executions that ended at `since` or later, from number `below` (not itself) downwards, with the plans that
-        are not in `plans_known`. Looks at `scan_max` rows; ends once it has `bytes_max` bytes, with one row at least.
+        """Return executions that ended at `since` or later, descending from the number `below` (exclusive).
+
+        The page includes their plans, except for `plans_known`. It scans at most `scan_max` rows, and ends with the row
+        that reaches `bytes_max`.
         """
         floor = self._connection.execute(
             "SELECT number FROM executions WHERE number < ? ORDER BY number DESC LIMIT 1 OFFSET ?",
@@ -523,56 +538,56 @@ class HistoryReader:
         return HistoryPage(rows, list(plans.values()), floor[0] if floor else None, feature_records, times)
 
     def workflows_of(self, ids: Sequence[str]) -> dict[str, str]:
-        """`tenants.key_of` the workflow of each of a few executions that is here."""
+        """Return the workflow key (`tenants.key_of`) of each of a few executions, omitting those not stored."""
         query = "SELECT id, workflow_id FROM executions WHERE id = ?"
         return dict([row for id in ids for row in self._connection.execute(query, (id,))])
 
     def records(self, owner: str, *, below: int, limit: int) -> list[FeatureRecord]:
-        """See store/records.py."""
+        """Return an owner's newest feature records before the line `below`."""
         return records.newest(self._connection, owner, below=below, limit=limit)
 
     def recording(
         self, number: int, unwritten: Sequence[RecordingPart], bytes_max: int
     ) -> list[RecordingPart]:
-        """See store/recording_rows.py."""
+        """Return the parts of a recording, including those that are not written yet."""
         return recording_rows.read(self._connection, number, unwritten, bytes_max)
 
     def has_recording(self, number: int, *, is_unwritten: bool) -> bool:
-        """See store/recording_rows.py."""
+        """Return whether the first event of a recording is stored or will be."""
         return recording_rows.has_first_event(self._connection, number, is_unwritten=is_unwritten)
 
     def recordings_page(
         self, *, below: int, first: int, since: float, scan_max: int, bytes_max: int
     ) -> RecordingsPage:
-        """See store/recording_rows.py."""
+        """Return a page of recordings for a node that fills its gap."""
         return recording_rows.page(
             self._connection, below=below, first=first, since=since, scan_max=scan_max, bytes_max=bytes_max
         )
 
     def records_after(self, after: int, *, rows_max: int, bytes_max: int) -> list[tuple[int, bytes]]:
-        """See store/rewritten.py."""
+        """Return the encoded executions with numbers above `after`."""
         return rewritten.records_after(self._connection, after, rows_max=rows_max, bytes_max=bytes_max)
 
     def rewritten_after(self, after: int, limit: int) -> list[tuple[int, str, float]]:
-        """See store/rewritten.py."""
+        """Return a page of the executions whose records were rewritten."""
         return rewritten.page(self._connection, after, limit)
 
     def audit_range(self, after: int, up_to: int, bytes_max: int) -> audit.AuditRange:
-        """See store/audit.py."""
+        """Return a range of audit records. See `audit.read_range`."""
         return audit.read_range(self._connection, after, up_to, bytes_max)
 
     def audit_start(self) -> audit.ChainPosition:
-        """See store/audit.py."""
+        """Return the position after which the audit chain can be verified."""
         return audit.start_of(self._connection)
 
     def audit_bounds(self) -> tuple[int, int]:
-        """See store/audit.py."""
+        """Return the numbers of the audit log's start and of its last record."""
         return audit.bounds_of(self._connection)
 
     def audit_lines(
         self, after: int, up_to: int, count: int
     ) -> tuple[audit.ChainPosition, bytes, audit.ChainPosition]:
-        """See store/audit.py."""
+        """Return audit records as newline-separated text. See `audit.read_lines`."""
         return audit.read_lines(self._connection, after, up_to, count)
 
     def audit_matching(
@@ -585,34 +600,36 @@ class HistoryReader:
         is_rising: bool,
         count: int,
     ) -> tuple[int, list[bytes]]:
-        """See store/audit.py."""
+        """Return the audit records that may contain the needles. See `audit.read_matching`."""
         return audit.read_matching(
             self._connection, first, last, tenant, needles, is_rising=is_rising, count=count
         )
 
     def audit_before(self, ms: float) -> tuple[int, int]:
-        """See store/audit.py."""
+        """Return the audit log's start, and its last record before this time."""
         return audit.last_before(self._connection, ms)
 
     def accepted_at(self, ids: list[str]) -> dict[str, float]:
-        """When those of these executions were accepted that are here."""
+        """Return the acceptance time of each of these executions that is stored."""
         query = "SELECT id, created_at FROM executions WHERE id IN (SELECT value FROM json_each(?))"
         return dict(self._connection.execute(query, (json.dumps(ids),)).fetchall())
 
     def payload(self, plan: bytes) -> bytes | None:
-        """The canonical definition of a plan that an ended execution used."""
+        """Return the canonical definition of a plan that an ended execution used."""
         row = self._connection.execute("SELECT payload FROM plans WHERE hash = ?", (plan,)).fetchone()
         return row[0] if row else None
 
     def control(self, plan: bytes) -> bytes | None:
-        """Its encoded control plan."""
+        """Return the encoded control plan with this hash."""
         row = self._connection.execute("SELECT control FROM plans WHERE hash = ?", (plan,)).fetchone()
         return row[0] if row else None
 
     def search(self, filters: HistoryFilter, *, below: int, limit: int) -> tuple[list[tuple[Any, ...]], int]:
-        """(summaries, how far down it has looked). Summaries (`number, id, workflow_id, status, created_at, started_at,
-        finished_at, tags, error, steps_total, steps_done`) are of executions with a number below `below`, highest
-        first. What no index finds is looked for in a bounded part: then the second value is where it ends, else 0."""
+        """Return (summaries, scan limit) for matching executions with numbers less than `below`, highest first.
+
+        A summary has the columns of `_SUMMARY`. A filter that no index supports scans a bounded range, and the scan
+        limit is then the number at which that range ends. Otherwise it is 0.
+        """
         conditions: list[str] = []
         values: list[Any] = []
         tags = [tag_text(*filters.tag)] if filters.tag is not None else []
@@ -620,7 +637,7 @@ class HistoryReader:
             conditions.append("status = ?")
             values.append(filters.status)
             if filters.status != "completed":
-                conditions.append("status <> 'completed'")  # else the index of these is not used
+                conditions.append("status <> 'completed'")  # lets SQLite use the partial index
         if filters.workflow_id is not None:
             conditions.append("workflow_id = ? AND workflow_id <> ''")
             values.append(key_of(filters.tenant or DEFAULT_TENANT, filters.workflow_id))
@@ -666,7 +683,9 @@ class HistoryReader:
         return rows, 0 if is_end else lowest
 
     def _scan_limit(self, filters: HistoryFilter, below: int) -> tuple[int, bool]:
-        """(the number at which a search without an index ends, 0: none; whether nothing below it can match)."""
+        """Return the number at which an unindexed search stops (0 for none), and whether nothing below it
+        can match.
+        """
         if (filters.text, filters.since, filters.until, filters.is_visible) == (None, None, None, None):
             return 0, True
         row = self._connection.execute(
@@ -680,8 +699,10 @@ class HistoryReader:
     def latest(
         self, *, since: float, workflow_id: str | None, tenant: str | None, limit: int
     ) -> list[tuple[Any, ...]]:
-        """(number, workflow_id, status, created_at, finished_at, tags) of the newest `limit` executions
-        that were accepted at `since` or later, newest first. `tenant` None: of all."""
+        """Return the newest `limit` executions accepted at `since` or later, newest first.
+
+        Each is (number, workflow_id, status, created_at, finished_at, tags). A `tenant` of None means all tenants.
+        """
         source, condition, values = "executions", "TRUE", []
         if workflow_id is not None:
             condition = "workflow_id = ? AND workflow_id <> ''"
@@ -703,6 +724,6 @@ class HistoryReader:
         ]
 
     def counts(self) -> dict[str, int]:
-        """Executions by status."""
+        """Return the number of executions by status."""
         found = self._connection.execute("SELECT status, count(*) FROM executions GROUP BY status").fetchall()
         return dict(found)

@@ -1,11 +1,12 @@
-"""Closing the gap in history.db: finished executions are copied, page by page, from a node whose history is whole.
+"""Fills the gap in `history.db` by copying pages from a node whose history is complete.
 
-A replica that was given a snapshot never sees what ended before it. `HistoryCopier` asks for pages, newest first; a
-page and the place after it are one transaction, so a node that dies goes on where it was. What is here already stays
-as it is, unless it was sealed since (rewritten.py). The audit log follows, then the recordings, those of live
-executions too. `answer_page` is the other side.
+A replica that installed a snapshot never saw the executions that ended before it. `HistoryCopier` requests them, newest
+first, and `serve_page` responds. Each page is committed with the new position, so copying resumes after a crash.
+Existing rows are unchanged unless they have been encrypted since (rewritten.py). The audit log is copied next, and then
+the recordings, including those of live executions.
 
-Nothing here knows the wire: both sides are bytes; `chunks_of` and `joined` carry them over streams.
+This module is independent of the transport. Both sides exchange bytes, which `chunks_of` and `join_chunks` carry over
+streams.
 """
 
 from __future__ import annotations
@@ -30,29 +31,33 @@ from node.errors import ThaiyyalError, Unavailable
 log = logging.getLogger(__name__)
 
 FetchPage = Callable[[bytes], Awaitable[bytes]]
-"""Hands a request to a node whose history is whole (the leader, or another voter when this node leads) and returns its
-answer. Raises ThaiyyalError: it is asked again later."""
+"""Sends a request to a node with a complete history, and returns the response.
+
+That node is the leader, or another voter if this node leads. After a `ThaiyyalError`, the request is retried later.
+"""
 
 FetchRecord = Callable[[str], Awaitable[bytes | None]]
-"""Asks the other nodes with a replica for an ended execution. Raises ThaiyyalError when not all could be asked."""
+"""Fetches an ended execution from the other replicas. Raises `ThaiyyalError` if not all of them were reached."""
 
 CHUNK_BYTES: Final = 1024 * 1024
 PLANS_KNOWN_MAX: Final = 500  # hashes sent with a request: 17 KB
-SCAN_MAX: Final = 5_000  # rows looked at for one page: some 5 ms
+SCAN_MAX: Final = 5_000  # rows scanned per page: about 5 ms
 RETRY_S_MAX: Final = 10.0
 
 
 class HistoryPageRequest(Struct, array_like=True, frozen=True):
-    """Asks for what ended up to entry `log_index`, at `since` or later, with a number below `below`."""
+    """A request for executions that ended by entry `log_index`, at `since` or later, with numbers less than
+    `below`.
+    """
 
     log_index: int
     since: float
     below: int
     plans_known: list[bytes] = []
     audit: tuple[int, int] | None = None
-    """Asks for records of the audit log instead, behind the first number, up to the second. Answer: AuditRange."""
+    """Requests the audit records in (first, second] instead. The response is an `AuditRange`."""
     recordings: tuple[int, int] | None = None
-    """Asks for recordings instead: (below, first) of a RecordingsGap. Answer: RecordingsPage."""
+    """Requests recordings instead, by (below, first) of a `RecordingsGap`. The response is a `RecordingsPage`."""
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -63,9 +68,9 @@ _recordings_decoder: Final = msgspec.msgpack.Decoder(RecordingsPage)
 
 
 async def serve_page(request: bytes, stores: Stores, settings: Settings) -> bytes:
-    """The page that is asked for. The caller has seen to it that history.db is as far as the request's log_index.
+    """Return the requested page. The caller must first flush `history.db` up to the request's `log_index`.
 
-    Raises Unavailable when this history is not whole itself, msgspec.DecodeError.
+    Raises `Unavailable` if this node's history is incomplete, and `msgspec.DecodeError` for a malformed request.
     """
     page_request = _request_decoder.decode(request)
     if not stores.is_complete:
@@ -103,12 +108,12 @@ async def serve_page(request: bytes, stores: Stores, settings: Settings) -> byte
 
 
 def requested_log_index(request: bytes) -> int:
-    """The log_index of a request. Raises msgspec.DecodeError."""
+    """Return the `log_index` of an encoded request. Raises `msgspec.DecodeError`."""
     return _request_decoder.decode(request).log_index
 
 
 class HistoryCopier:
-    """Copies while there is a gap. `wake` after a snapshot was installed. One per replica; on its loop."""
+    """Copies history while there is a gap. Each replica runs one on its event loop, and wakes it after a snapshot."""
 
     def __init__(
         self,
@@ -119,7 +124,7 @@ class HistoryCopier:
         now: Callable[[], float],
         sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
     ) -> None:
-        """`now`: cluster time."""
+        """Create the copier. `now` returns the cluster time."""
         self._stores = stores
         self._fetch_page = fetch_page
         self._settings = settings
@@ -130,14 +135,14 @@ class HistoryCopier:
         self.rows_copied = 0
         self.bytes_copied = 0
         self.problem: str | None = None
-        """Why the last page was not copied; None when it was."""
+        """The reason that the last page could not be copied, or None."""
 
     def wake(self) -> None:
-        """There may be a gap now."""
+        """Check again whether there is a gap."""
         self._wake.set()
 
     async def run(self) -> None:
-        """Until cancelled. Errors of the source and a full disk are waited out; all else ends it."""
+        """Copy until cancelled. Errors of the source and a full disk are retried, and other errors propagate."""
         failures = 0
         while True:
             self._wake.clear()
@@ -163,13 +168,15 @@ class HistoryCopier:
             await self._sleep(size / self._settings.history_copy_bytes_per_s_max)
 
     async def copy_next(self) -> int:
-        """One page of what is missing, of which there must be something. Recordings need their executions."""
+        """Copy the next missing page, which must exist. Recordings come last, because they need their executions."""
         if self._stores.gap is not None:
             return await self.copy_page()
         return await (self.copy_audit() if self._stores.audit_gap is not None else self.copy_recordings())
 
     async def copy_page(self) -> int:
-        """Copy one page of the gap, which there must be; its bytes. Raises what `run` waits out."""
+        """Copy one page of executions, and return its size. There must be a gap. Raises the errors that
+        `run` retries.
+        """
         gap = self._stores.gap
         assert gap is not None, "copied while there is a gap"
         request = HistoryPageRequest(gap.log_index, gap.since, gap.below, list(self._plans_known))
@@ -185,7 +192,7 @@ class HistoryCopier:
         return len(response)
 
     async def copy_audit(self) -> int:
-        """The same for the audit log, oldest records first."""
+        """Copy one page of the audit log, oldest records first, and return its size."""
         gap = self._stores.audit_gap
         assert gap is not None, "copied while there is a gap"
         request = HistoryPageRequest(self._stores.history_index, 0.0, 0, audit=(gap.next - 1, gap.last))
@@ -194,7 +201,10 @@ class HistoryCopier:
         return len(response)
 
     async def copy_recordings(self) -> int:
-        """The same for recordings. The source is as far as this history, so what the log brings here follows on."""
+        """Copy one page of recordings, and return its size.
+
+        The source must be at least as current as this history, so that events from the log continue without a hole.
+        """
         gap = self._stores.recordings_gap
         assert gap is not None, "copied while there is a gap"
         index = max(gap.log_index, self._stores.history_index)
@@ -220,7 +230,7 @@ class HistoryCopier:
             )
 
     def stats(self) -> dict[str, Any]:
-        """Gauges for the status page."""
+        """Return the gauges for the status page."""
         return {
             "rows_copied": self.rows_copied,
             "bytes_copied": self.bytes_copied,
@@ -232,12 +242,12 @@ _record_decoder: Final = msgspec.msgpack.Decoder(tuple[bytes, bytes])
 
 
 def encode_record(execution: bytes, control: bytes) -> bytes:
-    """(encoded execution, encoded control plan) for the wire."""
+    """Encode an execution and its control plan for sending to another node."""
     return _encode((execution, control))
 
 
 def decode_record(data: bytes) -> tuple[bytes, bytes]:
-    """Raises Unavailable for bytes that encode_record did not make."""
+    """Decode the result of `encode_record`. Raises `Unavailable` for any other bytes."""
     try:
         return _record_decoder.decode(data)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -245,11 +255,11 @@ def decode_record(data: bytes) -> tuple[bytes, bytes]:
 
 
 def chunks_of(data: bytes) -> Iterator[bytes]:
-    """Pieces that fit a frame; none of nothing."""
+    """Split data into chunks that fit in a frame. Empty data yields no chunks."""
     for at in range(0, len(data), CHUNK_BYTES):
         yield data[at : at + CHUNK_BYTES]
 
 
 async def join_chunks(chunks: AsyncIterator[bytes]) -> bytes:
-    """The other side of `chunks_of`."""
+    """Reassemble the chunks that `chunks_of` produced."""
     return b"".join([chunk async for chunk in chunks])

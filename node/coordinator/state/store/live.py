@@ -1,6 +1,6 @@
-"""`live.db`: the hot state on disk, one row per live execution, everything of one applied index.
+"""`live.db`, which stores the replicated state at one applied index, with one row per live execution.
 
-Written by one thread. Read at start, and by snapshots, each from one read transaction of its own.
+One thread writes it. It is read at startup, and by each snapshot in a separate read transaction.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from node.coordinator.state.store.key_row_reader import LiveKeyRowReader
 from node.coordinator.state.store.sqlite import StoreDamaged, insert_rows, open_database, open_reader
 from node.coordinator.state.tables import SqliteTable
 
-_FORMAT: Final = 2  # 1 had no members, tokens and named clients: they are then empty
+_FORMAT: Final = 2  # format 1 had no members, tokens or HTTP clients; they load as empty
 _FORMATS_READ: Final = (1, 2)
 _META: Final = SqliteTable(
     "meta",
@@ -30,19 +30,23 @@ _META: Final = SqliteTable(
     home="cluster",
 )
 _SPECIAL_TABLES: Final = (_META, EXECUTIONS)
-"""Tables whose rows are not made from one part of the state each."""
+"""The tables that this store writes and loads directly, without a `Table` declaration."""
 _CHUNK_BYTES: Final = 256 * 1024
-_CHUNK_BYTES_MAX: Final = 256 * 1024 * 1024  # a frame above this is damage: one row is at most an execution
+_CHUNK_BYTES_MAX: Final = 256 * 1024 * 1024  # a larger frame is corrupt: no row exceeds one execution
 _HEADER: Final = struct.Struct("<I")
 _frame_decoder: Final = msgspec.msgpack.Decoder(tuple[str, list[list[Any]]])
 _limits_decoder: Final = msgspec.msgpack.Decoder(Limits)
 
 
 class LiveStore:
-    """The file. `load` and `write` are called by one thread at a time; `snapshot` may run beside them."""
+    """Reads and writes `live.db`. One thread at a time calls `load` and `write`; snapshots may be read
+    concurrently.
+    """
 
     def __init__(self, path: Path, *, level: int = LEVEL, tables: Tables = CORE) -> None:
-        """`level`: the highest feature level that this node speaks; `tables`: all that it knows."""
+        """Open the file. `level` is the highest feature level that this node supports, and `tables` all
+        that it knows.
+        """
         self._path = path
         self._level = level
         self._tables = tables
@@ -52,13 +56,15 @@ class LiveStore:
         self.key_row_reader = LiveKeyRowReader(path)
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the file."""
         self.key_row_reader.close()
         self._connection.close()
 
     def load(self) -> tuple[State, int, int]:
-        """(the state, its applied index, the term of that entry); empty, 0, 0 for a new file. Raises LevelUnknown,
-        StoreDamaged."""
+        """Return (state, applied index, term). A new file gives an empty state and zeros.
+
+        Raises `LevelUnknown` or `StoreDamaged`.
+        """
         found = self._connection.execute("SELECT level FROM level").fetchone()
         level = found[0] if found else 1
         check_level_supported(level, self._level)  # before anything is read that this version may not know
@@ -81,7 +87,7 @@ class LiveStore:
         return state, index, term
 
     def _check_known(self) -> None:
-        """Rows that nobody reads would be missing in snapshots."""
+        """Raise `StoreDamaged` if an unknown table has rows, because snapshots would omit them."""
         ours = "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'"
         names = self._connection.execute(ours).fetchall()
         for (name,) in names:
@@ -90,7 +96,7 @@ class LiveStore:
                 raise StoreDamaged(f"{self._path} has rows of {name!r}, which this version does not know")
 
     def write(self, job: FlushJob) -> None:
-        """All of the job, or nothing (sqlite3.Error)."""
+        """Write a flush job atomically. Raises `sqlite3.Error`."""
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         try:
@@ -109,18 +115,20 @@ class LiveStore:
             raise
 
     def now(self) -> float:
-        """Cluster time of what the file holds; 0.0 for a new file."""
+        """Return the cluster time of the stored state, or 0.0 for a new file."""
         found = self._connection.execute("SELECT now FROM meta").fetchone()
         return found[0] if found else 0.0
 
     def term(self) -> int:
-        """Of the last entry that the file holds; 0 for a new file."""
+        """Return the term of the last stored entry, or 0 for a new file."""
         found = self._connection.execute("SELECT term FROM meta").fetchone()
         return found[0] if found else 0
 
     def begin_snapshot(self) -> tuple[int, Iterator[bytes]]:
-        """(applied index, chunks) of what the file holds now; later writes do not show. The iterator owns its
-        connection and closes it at its end."""
+        """Return (applied index, chunks) for the current content, unaffected by later writes.
+
+        The iterator has its own connection, and closes it when it ends.
+        """
         reader = open_reader(self._path)
         try:
             reader.execute("BEGIN")
@@ -129,13 +137,12 @@ class LiveStore:
             reader.close()
             raise
         chunks = _chunks(reader, self._stored.values())
-        next(
-            chunks
-        )  # one that has not begun would keep its transaction, and so the WAL, when it is closed or dropped
+        # An unstarted generator would not end its transaction on closing, which would pin the WAL.
+        next(chunks)
         return (found[0] if found else 0), chunks
 
     def install(self, chunks: Iterable[bytes]) -> tuple[State, int]:
-        """Replace everything by a snapshot; all or nothing. Returns the state and its applied index."""
+        """Atomically replace the content with a snapshot, and return the state and its applied index."""
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         try:
@@ -184,7 +191,7 @@ def _frame(table: str, rows: list[tuple[Any, ...]]) -> bytes:
 
 
 def _frames(chunks: Iterable[bytes]) -> Iterator[tuple[str, list[list[Any]]]]:
-    """Frames of a snapshot whose bytes may have been cut anywhere."""
+    """Yield the frames of a snapshot whose chunks may be split at any byte."""
     buffer = bytearray()
     for chunk in chunks:
         buffer += chunk

@@ -1,8 +1,8 @@
-"""The rows of recordings in `history.db`, and reading them: for a moment, and for a voter that copies them.
+"""The rows of recordings in `history.db`, and their readers for time travel and for copying to a voter.
 
-A recording has a **head**, which holds its first moves if they are few: most have no other row. Parts follow it without
-overlap up to `kept`. Behind that there are **loose** parts only where a snapshot has left a hole. Heads and parts
-belong to their execution; the sum of bytes and the gap belong to this node.
+A recording has a *head* row, which also holds its first events if they are few. Most recordings have no other row.
+Parts follow without overlap up to `kept`. *Loose* parts beyond that exist only if a snapshot left a hole. Heads and
+parts belong to their execution, while the total size and the gap are local to this node.
 """
 
 from __future__ import annotations
@@ -30,30 +30,36 @@ CREATE TABLE IF NOT EXISTS recordings_gap (one INTEGER PRIMARY KEY CHECK (one = 
 """
 HEAD: Final = "number, seen, ended, retried_as, kept, bytes, beside"
 MOVES_MAX: Final = (1 << 24) - 1
-"""Of one recording: the place of a part has 24 bits for its first move. Some 500 MiB of the smallest moves."""
-ROW_BYTES: Final = 48  # of a row without its moves, with what indexes have of it
+"""The maximum events per recording, since a part's key has 24 bits for them. That is at least about 500 MiB."""
+ROW_BYTES: Final = 48  # overhead of a row without its events, including indexes
 REENCRYPTED: Final = 1 << 62
-"""As `seen`: the recording had plain values that are sealed in the record. No move of it is taken any more."""
+"""The value of `seen` that blocks a recording, because it had plaintext of values that are now encrypted."""
 
 _split: Final = msgspec.msgpack.Decoder(list[Raw]).decode
 
 
 class RecordingHead(Struct, array_like=True, gc=False):
-    """`ended` and `retried_as` are as they were after `seen` moves: of two heads the one that has seen more is
-    right."""
+    """The metadata of a recording.
+
+    `ended` and `retried_as` are as of `seen` events. Of two heads, the one with the higher `seen` is current.
+    """
 
     number: int
     seen: int = 0
     ended: float = 0.0  # cluster time; 0: the execution is live
-    retried_as: int | None = None  # the number of its row in `executions`, if that is another one
-    kept: int = 0  # moves from the first one on, without a hole
-    bytes: int = 0  # of these, each encoded by itself: alike on every voter, wherever its parts are cut
+    retried_as: int | None = None  # the number of its row in `executions`, if different
+    kept: int = 0  # number of contiguous events stored from the start
+    bytes: int = 0  # their size, encoded one by one, so that it is equal on all voters
     beside: int = 0  # bytes of its rows in `recording_parts`
 
 
 class RecordingsGap(Struct, frozen=True):
-    """What may be missing: moves up to entry `log_index`, of executions that were live at cluster time `since` or
-    later, in recordings below `below`; in the highest of them from move `first` on. Copying moves the last two."""
+    """The recorded events that may be missing.
+
+    They are events up to log entry `log_index`, of executions that were live at cluster time `since` or later, in
+    recordings with numbers less than `below`. In the highest of these, they start at event `first`. Copying advances
+    `below` and `first`.
+    """
 
     log_index: int
     since: float
@@ -62,8 +68,10 @@ class RecordingsGap(Struct, frozen=True):
 
 
 class RecordingsPage(Struct, array_like=True, frozen=True):
-    """Highest number first. `next`: (below, first) of the next page; None: this was the last. The empty page of
-    executions with which a release without recordings answers reads as an empty one of these."""
+    """A page of recordings, highest number first. `next` is (below, first) of the next page, or None on the last.
+
+    A release without recordings responds with an empty `HistoryPage`, which decodes as an empty page of this type.
+    """
 
     heads: list[RecordingHead]
     parts: list[RecordingPart]
@@ -71,19 +79,21 @@ class RecordingsPage(Struct, array_like=True, frozen=True):
 
 
 def part_key(recording: int, move: int = 0) -> int:
-    """The key of the part that begins with this move."""
+    """Return the key of the part that starts with this event."""
     return recording << 24 | move
 
 
 def append_part(
     head: RecordingHead, part: RecordingPart, bytes_max: int
 ) -> tuple[RecordingPart | None, bool]:
-    """Count to `head` the moves of `part` that follow those it has: (these, whether the bound has left any out). A
-    part that has to be cut and cannot be read has none."""
+    """Add to `head` the events of `part` that directly follow those already stored.
+
+    Return these events, and whether a limit excluded any. A part that must be split but cannot be decoded adds nothing.
+    """
     known = head.kept - part.first
     if not 0 <= known < part.count or head.seen == REENCRYPTED:
         return None, False
-    size = len(part.moves) - (1 if part.count < 16 else 3 if part.count < 65_536 else 5)  # the list's own
+    size = len(part.moves) - (1 if part.count < 16 else 3 if part.count < 65_536 else 5)  # list header
     if not known and head.bytes + size <= bytes_max and head.kept + part.count <= MOVES_MAX:
         head.kept += part.count
         head.bytes += size
@@ -107,7 +117,7 @@ def append_part(
 def read(
     connection: sqlite3.Connection, number: int, unwritten: Iterable[RecordingPart], bytes_max: int
 ) -> list[RecordingPart]:
-    """A recording as it will be kept once `unwritten` is written: in order, without hole or overlap."""
+    """Return a recording as it will be once `unwritten` is written: in order, without holes or overlaps."""
     with _read_transaction(connection):
         row = connection.execute(f"SELECT {HEAD} FROM recordings WHERE number = ?", (number,)).fetchone()  # noqa: S608 - our own names
         head = RecordingHead(*row) if row else RecordingHead(number)
@@ -116,7 +126,7 @@ def read(
 
 
 def has_first_event(connection: sqlite3.Connection, number: int, *, is_unwritten: bool) -> bool:
-    """Is its first move kept, or will it be? `is_unwritten`: that waits for a flush."""
+    """Return whether the first event is stored or will be. `is_unwritten` means that it waits for a flush."""
     row = connection.execute("SELECT kept, seen FROM recordings WHERE number = ?", (number,)).fetchone()
     kept, seen = row or (0, 0)
     return kept > 0 or (is_unwritten and seen != REENCRYPTED)
@@ -125,7 +135,9 @@ def has_first_event(connection: sqlite3.Connection, number: int, *, is_unwritten
 def page(
     connection: sqlite3.Connection, *, below: int, first: int, since: float, scan_max: int, bytes_max: int
 ) -> RecordingsPage:
-    """Of a `RecordingsGap`. Looks at `scan_max` heads; ends once it has `bytes_max` bytes, with one part at least."""
+    """Return a page for a `RecordingsGap`. It scans `scan_max` heads, and ends with the part that reaches
+    `bytes_max`.
+    """
     heads: list[RecordingHead] = []
     parts: list[RecordingPart] = []
     size = 0
@@ -147,7 +159,7 @@ def page(
 
 
 def _parts(connection: sqlite3.Connection, head: RecordingHead, first: int) -> Iterator[RecordingPart]:
-    """Those that have the moves from `first` up to `head.kept`."""
+    """Yield the parts that contain the events from `first` up to `head.kept`."""
     if first >= head.kept:
         return
     number, low = head.number, part_key(head.number)

@@ -1,9 +1,11 @@
-"""Keeping recordings in `history.db` within their bounds (docs/adr/0054-record-and-compute.md).
+"""Writes recordings to `history.db` and enforces their limits (docs/adr/0054-record-and-compute.md).
 
-Within the transactions and the thread of HistoryStore. Moves may come more than once, and cut in any way: by a flush,
-by the log being applied again, by a copy. What is kept depends on the moves alone. Those that follow a hole are of no
-use, and are taken only while a copy may still fill it; so a recording that was cut, dropped or left out of a backup
-needs no mark to stay as it is. Holds do not keep recordings: the record is what they are for.
+This runs within the thread and the transactions of `HistoryStore`. Events may arrive repeatedly and in any grouping,
+from a flush, a log replay or a copy. What is stored depends only on the events themselves.
+
+Events after a hole are useless, and are stored only while a copy may still fill it. So a recording that was truncated,
+dropped or omitted from a backup stays that way without a marker. Legal holds protect an execution's record, but not its
+recording.
 """
 
 from __future__ import annotations
@@ -37,9 +39,9 @@ from node.coordinator.state.store.recording_rows import (
 )
 from node.coordinator.state.store.sqlite import insert_rows
 
-_IN_HEAD_BYTES_MAX: Final = 2048  # a head is written anew with each part that follows
+_IN_HEAD_BYTES_MAX: Final = 2048  # a head is rewritten with each further part
 _DELETE_ROWS: Final = 2000  # heads that are removed at once: some 5 ms
-_DELETE_BYTES: Final = 8 * 1024 * 1024  # what a flush removes beyond what it adds, while there is too much
+_DELETE_BYTES: Final = 8 * 1024 * 1024  # while over the limit, a flush deletes this much more than it adds
 _LISTED: Final = "(SELECT value FROM json_each(?1))"
 _SIZE: Final = f"number, beside, beside + length(moves) + {ROW_BYTES}"
 _PUT_NEW: Final = (
@@ -54,7 +56,7 @@ _PUT_PARTS: Final = "INSERT OR REPLACE INTO recording_parts VALUES {}"
 
 
 class RecordingLimits(NamedTuple):
-    """See the settings `recordings_…`."""
+    """The size and age limits of recordings, from the `recordings_…` settings."""
 
     execution_bytes_max: int
     bytes_max: int
@@ -62,7 +64,7 @@ class RecordingLimits(NamedTuple):
 
 
 class RecordingStats(Struct):
-    """Bytes that are kept; and since the start, recordings that met their own bound, and that went for room."""
+    """The stored bytes, and the recordings truncated (`cut`) or deleted for space (`dropped`) since startup."""
 
     bytes: int = 0
     cut: int = 0
@@ -70,19 +72,19 @@ class RecordingStats(Struct):
 
 
 class RecordingStore:
-    """Owner of the tables of recording_rows.py. Each transaction that changes them ends with `settle`."""
+    """Writes the tables of recording_rows.py. Call `end_transaction` after each transaction that changes them."""
 
     def __init__(self, connection: sqlite3.Connection, limits: RecordingLimits) -> None:
         self._connection = connection
         self._limits = limits
         self.stats = RecordingStats()
-        """As of the last transaction, as `gap` is. Any thread may read both."""
+        """The statistics as of the last transaction. Any thread may read this and `gap`."""
         self.gap: RecordingsGap | None = None
         self._pending = RecordingStats()
         self.end_transaction(is_committed=False)
 
     def end_transaction(self, *, is_committed: bool) -> None:
-        """The transaction is over."""
+        """Refresh `stats` and `gap` after a commit or a rollback."""
         found = self._connection.execute("SELECT bytes FROM recordings_size").fetchone()
         self.stats = replace(self._pending if is_committed else self.stats, bytes=found[0] if found else 0)
         self._pending = replace(self.stats)
@@ -91,11 +93,13 @@ class RecordingStore:
         ).fetchone()
         self.gap = RecordingsGap(*found) if found else None
 
-    # ---- what comes -------------------------------------------------------------------------------------------
+    # ---- writing -------------------------------------------------------------------------------------------
 
     def write(self, numbered_events: Sequence[NumberedEvent], ended: Sequence[FinishedExecution]) -> None:
-        """What a flush brings. For the usual execution, which begins and ends within it, this calls only the
-        encoder."""
+        """Write the events of a flush.
+
+        For a typical execution, which starts and ends within one flush, this calls nothing but the encoder.
+        """
         if not self._limits.bytes_max:
             return
         ends = {each.execution.recording: each.execution for each in ended}
@@ -119,7 +123,7 @@ class RecordingStore:
         for recording, count, events, size in zip(
             new, map(len, new.values()), encoded, map(len, encoded), strict=True
         ):
-            x = ends[recording] if recording in ends else None  # noqa: SIM401 - no call
+            x = ends[recording] if recording in ends else None  # noqa: SIM401 - avoids a call
             is_retried = x is not None and (x.moves != count or x.number != recording)
             if size > small or is_retried or recording in unusual:
                 begun += (RecordingPart(recording, 0, count, events),)
@@ -139,7 +143,10 @@ class RecordingStore:
         self._merge(updates, parts)
 
     def copy_in(self, page: RecordingsPage, *, flushed_at: float) -> None:
-        """A page of the gap. `executions` has all that had ended before `flushed_at`, unless retention has come by."""
+        """Write a copied page of the gap.
+
+        The `executions` table has all that ended before `flushed_at`, unless retention has deleted them.
+        """
         connection, numbers = self._connection, json.dumps([head.number for head in page.heads])
         self.block_after_reencryption(
             [head.number for head in page.heads if head.seen == REENCRYPTED], now=flushed_at
@@ -156,12 +163,12 @@ class RecordingStore:
             connection.execute("UPDATE recordings_gap SET below = ?, first = ?", page.next)
 
     def _heads_from(self, number: int | None) -> set[int]:
-        """None, unless the log is applied again."""
+        """Return the stored recordings from this number on. There are none unless the log is being replayed."""
         found = self._connection.execute("SELECT number FROM recordings WHERE number >= ?", (number,))
         return {number for (number,) in found}
 
     def _merge(self, updates: Sequence[RecordingHead], parts: Iterable[RecordingPart]) -> None:
-        """`news`: what is known of each recording that has parts here, and of others."""
+        """Merge new heads and parts into the tables. `updates` must have a head for each recording in `parts`."""
         if not updates:
             return
         by_recording: defaultdict[int, list[RecordingPart]] = defaultdict(list)
@@ -191,7 +198,7 @@ class RecordingStore:
         insert_rows(self._connection, _PUT_HEADS, changed, blob=None)
 
     def _select_parts(self, head: RecordingHead, parts: list[RecordingPart]) -> list[RecordingPart]:
-        """Those to be written; `head` counts them."""
+        """Return the parts to write, and count them in `head`."""
         if head.seen == REENCRYPTED or not parts:
             return []
         may_be_filled = self._may_be_filled(head.number)
@@ -211,7 +218,7 @@ class RecordingStore:
         return taken
 
     def _take_out_loose(self, head: RecordingHead, first: int) -> list[RecordingPart]:
-        """Those that parts from the move `first` on may reach, or replace."""
+        """Remove and return the loose parts that new parts from event `first` on may connect to or replace."""
         low = part_key(head.number)
         where = "FROM recording_parts WHERE place BETWEEN ? AND ?"
         places = (low + max(first, head.kept), low + MOVES_MAX)
@@ -226,11 +233,13 @@ class RecordingStore:
     def _may_be_filled(self, number: int) -> bool:
         return self.gap is not None and number < self.gap.below
 
-    # ---- what goes --------------------------------------------------------------------------------------------
+    # ---- deleting ------------------------------------------------------------------------------------------
 
     def enforce_limits(self, now: float, *, added: int) -> None:
-        """A bounded piece of what is too old or too much, and the sum of the rest: last in each transaction that
-        changes anything. `added`: recordings that it has brought."""
+        """Delete a bounded number of expired or excess recordings, and store the new total size.
+
+        Call this last in each transaction that changes recordings. `added` is the number that it added.
+        """
         pending, limits = self._pending, self._limits
         oldest = "ended > 0 AND ended < ? ORDER BY ended LIMIT ?"
         self._remove(oldest, (now - limits.keep_s, max(_DELETE_ROWS, 2 * added)))
@@ -246,13 +255,15 @@ class RecordingStore:
         self._note_size()
 
     def forget(self, executions: Sequence[int]) -> None:
-        """These rows of `executions` are deleted. One that was retried since keeps its recording."""
+        """Delete the recordings of these deleted executions, except for those that were retried since."""
         numbers = (json.dumps(executions),)
         self._remove(f"number IN {_LISTED} AND +ended > 0 AND retried_as IS NULL", numbers)
         self._remove(f"retried_as IN {_LISTED} AND +ended > 0", numbers)
 
     def block_after_reencryption(self, recordings: Collection[int], *, now: float) -> None:
-        """Delete them, and take none of their moves for as long as another node, or the log, may bring them."""
+        """Delete these recordings, and reject their events for as long as the log or another node could
+        resend them.
+        """
         if numbers := sorted(set(recordings) - {0}):
             self._remove(f"number IN {_LISTED}", (json.dumps(numbers),))
             heads = [astuple(RecordingHead(number, REENCRYPTED, now)) for number in numbers]
@@ -260,7 +271,7 @@ class RecordingStore:
             self._pending.bytes += ROW_BYTES * len(numbers)
 
     def of_executions(self, rows: Sequence[tuple[int, str]]) -> list[int]:
-        """The recordings here of the executions with these (number, id), by whichever number those are here."""
+        """Return the stored recordings of these (number, id) executions, even if they have another number here."""
         query = (
             "WITH theirs (number) AS (VALUES (?1) UNION SELECT number FROM executions WHERE id = ?2) "
             "SELECT number FROM recordings WHERE number IN theirs UNION "
@@ -272,7 +283,7 @@ class RecordingStore:
         self._delete(self._sizes(condition, values))
 
     def _sizes(self, condition: str, values: Sequence[Any]) -> list[list[int]]:
-        """(number, bytes of its parts, all its bytes), in one step of the statement."""
+        """Return (number, size of parts, total size) for each matching recording, in a single SQLite step."""
         query = (
             f"SELECT json_group_array(json_array({_SIZE})) FROM (SELECT * FROM recordings WHERE {condition})"  # noqa: S608 - our own names
         )
@@ -303,18 +314,21 @@ class RecordingStore:
     # ---- the gap ----------------------------------------------------------------------------------------------
 
     def mark_gap(self, index: int, *, since: float, below: int) -> None:
-        """See `HistoryStore.mark_gap`."""
+        """Record that a snapshot leaves a gap in the recordings. See `HistoryStore.mark_gap`."""
         if self._limits.bytes_max:
             values = (index, since if self.gap is None else min(since, self.gap.since), below)
             self._connection.execute("INSERT OR REPLACE INTO recordings_gap VALUES (1, ?, ?, ?, 0)", values)
 
     def after_snapshot(self, *, accepted: int, live_recordings: Collection[int]) -> None:
-        """`going_on`: recordings of which more will be heard. The others that were live here have ended unseen, and
-        nothing would ever remove them: the copy brings them anew, if they are still kept."""
+        """Delete the unfinished recordings that are not in `live_recordings`.
+
+        Their executions ended in the skipped log entries, so nothing else would ever delete them. The copy restores
+        them if another node still has them.
+        """
         self._remove(f"ended = 0 AND number NOT IN {_LISTED}", (json.dumps(list(live_recordings)),))
         self._note_size()
         self._connection.execute("UPDATE recordings_gap SET below = ?1 WHERE below > ?1", (accepted + 1,))
 
     def close_gap(self) -> None:
-        """Nothing is missing, or nobody has it."""
+        """Remove the gap, because nothing is missing or no node has it any more."""
         self._connection.execute("DELETE FROM recordings_gap")

@@ -1,7 +1,7 @@
-"""What features keep in `history.db` beside ended executions, and for as long: lines of text or structure, by owner.
+"""Feature records: rows that features store in `history.db`, by owner, with the same retention as executions.
 
-Within the transactions and the thread of HistoryStore. A line belongs to the place in the order of executions at which
-it was written: by that it is copied to other nodes and forgotten, together with the executions there.
+This runs within the thread and the transactions of `HistoryStore`. Each record has the number of the newest execution
+at the time of writing. It is copied to other nodes, and deleted, together with the executions around that number.
 """
 
 from __future__ import annotations
@@ -20,12 +20,11 @@ CREATE TABLE IF NOT EXISTS records (owner TEXT NOT NULL, line INTEGER NOT NULL, 
 CREATE INDEX IF NOT EXISTS records_by_age ON records (number, at);
 """
 COLUMNS: Final = "owner, line, number, at, row"
-_RETENTION_ROWS: Final = 2_000  # rows that retention may remove with one flush; or twice as many as it adds
+_RETENTION_ROWS: Final = 2_000  # rows that retention may delete per flush, or more if the flush is large
 
 
 def write(connection: sqlite3.Connection, rows: Iterable[FeatureRecord]) -> None:
-    """Add lines, or write them anew. Of each the later one stays: after a restart, or in a copy from another node, the
-    earlier one may come last."""
+    """Insert or update records. The newer version wins, because a restart or a copy can deliver the older one last."""
     connection.executemany(
         "INSERT INTO records VALUES (?, ?, ?, ?, ?) ON CONFLICT (owner, line) DO UPDATE SET "
         "number = excluded.number, at = excluded.at, row = excluded.row WHERE excluded.at >= records.at",
@@ -34,7 +33,7 @@ def write(connection: sqlite3.Connection, rows: Iterable[FeatureRecord]) -> None
 
 
 def forget(connection: sqlite3.Connection, *, before: float, up_to: int, count_max: int) -> None:
-    """Retention, a bounded piece of it: lines of before this time, or of a place up to this number."""
+    """Delete a bounded number of records that are older than `before` or have numbers up to `up_to`."""
     connection.execute(
         "DELETE FROM records WHERE (owner, line) IN (SELECT owner, line FROM (SELECT owner, line, number, at FROM "
         "records ORDER BY number, at LIMIT ?) WHERE at < ? OR number <= ?)",
@@ -43,7 +42,7 @@ def forget(connection: sqlite3.Connection, *, before: float, up_to: int, count_m
 
 
 def between(connection: sqlite3.Connection, low: int, below: int, since: float) -> list[FeatureRecord]:
-    """Those of places from `low` on and below `below`, written at `since` or later."""
+    """Return the records with `low <= number < below` that were written at `since` or later."""
     found = connection.execute(
         f"SELECT {COLUMNS} FROM records WHERE number >= ? AND number < ? AND at >= ? ORDER BY number",  # noqa: S608 - our own names
         (low, below, since),
@@ -52,7 +51,7 @@ def between(connection: sqlite3.Connection, low: int, below: int, since: float) 
 
 
 def newest(connection: sqlite3.Connection, owner: str, *, below: int, limit: int) -> list[FeatureRecord]:
-    """The last lines of an owner, newest first, before the line `below`."""
+    """Return an owner's records before the line `below`, newest first."""
     found = connection.execute(
         f"SELECT {COLUMNS} FROM records WHERE owner = ? AND line < ? ORDER BY line DESC LIMIT ?",  # noqa: S608 - our own names
         (owner, below, limit),
@@ -63,7 +62,7 @@ def newest(connection: sqlite3.Connection, owner: str, *, below: int, limit: int
 def page(
     connection: sqlite3.Connection, after: tuple[str, int], *, up_to: int, limit: int
 ) -> list[tuple[str, int, int, float, bytes]]:
-    """Lines behind one, in the order of owners, of places up to this number."""
+    """Return the records that follow `after` in (owner, line) order and have numbers up to `up_to`."""
     return connection.execute(
         f"SELECT {COLUMNS} FROM records WHERE (owner, line) > (?, ?) AND number <= ? ORDER BY owner, line LIMIT ?",  # noqa: S608 - our own names
         (*after, up_to, limit),

@@ -1,7 +1,7 @@
-"""What leaves `history.db`: executions and records that are too old or too many, unless they are spared, or
-still to be taken over (untaken.py).
+"""Deletes executions and feature records from `history.db` when they are too old or too many.
 
-A bounded piece with each flush, within its transaction.
+Executions under legal hold and those in the analytics backlog (analytics_backlog.py) are exempt. Each flush deletes a
+bounded number, within its own transaction.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from node.coordinator.state.store.recordings import RecordingStore
 from node.coordinator.state.store.retention_exemptions import RetentionExemptions
 
 PLAN_REFRESH_S: Final = 3600.0
-"""How exactly the last use of a plan is known: a plan in use is written again so often."""
+"""The interval at which the `last_used` time of a plan in use is rewritten."""
 _READS: Final = "read/"
-_QUIET_ROWS: Final = 500  # looked at again with a flush while none of them goes: about 1 ms
+_QUIET_ROWS: Final = 500  # rows rechecked per flush while none is deleted: about 1 ms
 
 Row = tuple[Any, ...]
 
 
 class HistoryRetention:
-    """Of one file. `tags_of`: what a row is found by."""
+    """Applies retention to one `history.db`. `tags_of` returns the index terms of a row."""
 
     def __init__(
         self,
@@ -47,18 +47,20 @@ class HistoryRetention:
         self.reset()
 
     def reset(self) -> None:
-        """Forget how far it has come: a transaction was rolled back, or nothing is spared any more."""
+        """Restart the sweeps, after a rollback or when there are no more exemptions."""
         more = "finished_at, workflow_id, tags, id, plan, created_at"
         self._executions = _Sweep(self._connection, "executions", "number", (-1,), more)
         self._records = _Sweep(self._connection, "records", "number, at, owner, line", (-1, 0.0, "", 0))
         self._round_began = -inf
-        self._plans_marked = -inf  # the plans of all rows that were passed have this `last_used` at least
+        self._plans_marked = -inf  # the plans of all swept rows have at least this `last_used`
         self._has_exemptions = False
 
     def delete_expired(
         self, now: float, count_max: int, exemptions: RetentionExemptions, *, is_complete: bool
     ) -> None:
-        """Looks at some `count_max` executions, and twice as many records. `is_whole`: the history has no gap."""
+        """Check about `count_max` executions and twice as many records. `is_complete` means that history
+        has no gap.
+        """
         if exemptions.is_unknown:
             return
         last = self._connection.execute("SELECT max(number) FROM executions").fetchone()[0] or 0
@@ -90,7 +92,9 @@ class HistoryRetention:
         count_max: int,
         is_complete: bool,
     ) -> None:
-        """But those that tell who has read an execution that is spared, or may be: one that is still to be copied."""
+        """Delete expired records, except for the read log of an execution that is exempt, or may be once it
+        is copied.
+        """
         connection = self._connection
 
         def is_exempt(row: Row) -> bool:
@@ -121,7 +125,7 @@ class HistoryRetention:
         if sweep.is_between_rounds:
             self._plans_marked = self._round_began
         if to_delete:
-            # Of those that it has not come to, none has ended before the first of them was accepted.
+            # No execution that the sweep has not reached ended before the first of them was accepted.
             unseen = [row[6] for row in sweep.first()]
             self._delete(to_delete, plans_before=min([self._plans_marked, *unseen]))
 
@@ -133,10 +137,10 @@ class HistoryRetention:
         tags = [
             (tag, row[0]) for row in to_delete for tag in self._tags_of(json.loads(row[3] or "{}"), row[2])
         ]
-        if self._has_exemptions:  # below them there may be any number that stay
+        if self._has_exemptions:  # any number of older executions may be retained
             connection.executemany("DELETE FROM tags WHERE tag = ? AND number = ?", tags)
         else:
-            # up to the newest of them: an execution that was retried has left its tags under an earlier number, too
+            # Delete up to the newest, because a retried execution also left tags under its earlier number.
             connection.executemany(
                 "DELETE FROM tags WHERE tag = ? AND number <= ? "
                 "AND NOT EXISTS (SELECT 1 FROM executions WHERE executions.number = tags.number)",
@@ -147,13 +151,16 @@ class HistoryRetention:
 
 
 class _Sweep:
-    """Goes through a table from its old end. The **front** passes each old row once, so those that stay do not hold it
-    up. What lies behind it is looked at in **rounds**: it may be let go, or have been written there later."""
+    """Scans a table from its oldest row.
+
+    The *front* passes each expired row once, so exempt rows do not block it. Rows that it has passed are rechecked in
+    *rounds*, because they may lose their exemption or may have been written later.
+    """
 
     def __init__(
         self, connection: sqlite3.Connection, table: str, key: str, start: Row, more: str = ""
     ) -> None:
-        """A row is the columns of `key`, then those of `more`. `start` is below every key."""
+        """Create a sweep whose rows have the columns of `key` and then of `more`. `start` sorts before every key."""
         placeholders = ", ".join("?" * len(start))
         select = f"SELECT {key}{more and ', '}{more} FROM {table} WHERE ({key}) > ({placeholders})"  # noqa: S608 - our own names
         self._after = f"{select} ORDER BY {key} LIMIT ?"
@@ -167,17 +174,17 @@ class _Sweep:
         return self._round == self._start
 
     def first(self, count: int = 1) -> list[Row]:
-        """The next rows that the front comes to."""
+        """Return the next rows after the front."""
         return self._connection.execute(self._after, (*self._front, count)).fetchall()
 
     def next_if_expired(self, is_old: Callable[[Row], bool], count_max: int) -> list[Row]:
-        """The same, if it is worth it: one look at the oldest decides."""
+        """Return the next rows after the front, or none if the first of them has not expired."""
         return self.first(count_max) if any(map(is_old, self.first())) else []
 
     def take(
         self, is_old: Callable[[Row], bool], is_exempt: Callable[[Row], bool], count_max: int
     ) -> tuple[list[Row], list[Row]]:
-        """(rows to delete, rows that stay) of the next piece of the round, and of the front."""
+        """Advance the round and the front, and return (rows to delete, rows to retain)."""
         width = len(self._start)
         count = min(_QUIET_ROWS, count_max) if self._is_quiet else count_max
         behind = self._connection.execute(self._between, (*self._round, *self._front, count)).fetchall()

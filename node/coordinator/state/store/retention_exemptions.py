@@ -1,4 +1,4 @@
-"""Which executions are held: what is kept of them falls to no limit of time or number."""
+"""The executions under legal hold, whose data is exempt from all age and count limits."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from node.tenants import key_of, name_of
 
 @dataclass(frozen=True, slots=True)
 class RetentionExemptions:
-    """Executions by their ids, and all of some workflows (`tenants.key_of`). False when there are none."""
+    """The exempt executions, by id and by workflow (`tenants.key_of`). It is falsy if there are none."""
 
     executions: frozenset[str] = frozenset()
     workflows: frozenset[str] = frozenset()
-    is_unknown: bool = False  # the holds are still being looked up: any may be among them
+    is_unknown: bool = False  # holds are still being indexed, so any execution may be exempt
 
     def __bool__(self) -> bool:
         return bool(self.executions or self.workflows or self.is_unknown)
 
     def has(self, execution_id: str, workflow: str) -> bool:
-        """Is this execution of this workflow among them?"""
+        """Return whether this execution of this workflow is exempt."""
         return execution_id in self.executions or workflow in self.workflows or self.is_unknown
 
     def with_execution_ids(self, executions: Iterable[Execution]) -> RetentionExemptions:
-        """The same, with the ids of these that are of its workflows: for whoever cannot look them up."""
+        """Add the ids of those `executions` that belong to exempt workflows, for code that cannot look them up."""
         if not self.workflows:
             return self
         names = {name_of(key)[1] for key in self.workflows}

@@ -1,7 +1,8 @@
-"""Ended executions whose record was written anew, with its values sealed (features/marks): which, and when.
+"""Tracks when the records of ended executions were rewritten to encrypt their values
+(node/features/privacy/classification).
 
-Within the transactions and the thread of HistoryStore. A line belongs to its execution. By it the later record wins,
-in whatever order a flush, a replay and a copy from another node bring them.
+This runs within the thread and the transactions of `HistoryStore`. Each row belongs to its execution. It ensures that
+the newer record wins, in whichever order a flush, a replay and a copy from another node deliver them.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ CREATE TABLE IF NOT EXISTS rewritten (number INTEGER PRIMARY KEY, id TEXT NOT NU
 CREATE INDEX IF NOT EXISTS rewritten_by_id ON rewritten (id);
 """
 REWRITTEN_AT_SQL: Final = "(SELECT max(at) FROM rewritten WHERE rewritten.id = executions.id)"
-"""A column for rows of `executions`; also of one that was retried since, under another number."""
-_KEEP_S: Final = 31 * 86_400.0  # at least: as long as what the steps have printed
+"""An SQL expression for the rewrite time of a row in `executions`, even if it was retried under another number."""
+_KEEP_S: Final = 31 * 86_400.0  # a minimum, matching the retention of step logs
 
 
 class _Row(Protocol):
@@ -30,7 +31,7 @@ class _Row(Protocol):
 
 
 def to_flush(connection: sqlite3.Connection, job: FlushJob, *, retains_replaced: bool) -> list[FinishedRow]:
-    """The rows of a job that are not outdated. `keeps_aside`: a copy of an earlier moment is being made."""
+    """Return the job's rows that are not outdated. `retains_replaced` means that a store copy is in progress."""
     if not job.finished:
         return job.finished
     last = connection.execute("SELECT coalesce(max(number), 0) FROM rewritten").fetchone()[0]
@@ -51,7 +52,7 @@ def to_flush(connection: sqlite3.Connection, job: FlushJob, *, retains_replaced:
 
 
 def recordings_outdated(job: FlushJob, rows: Sequence[FinishedRow]) -> list[int]:
-    """Those with values that a later record has sealed. `rows`: what `to_flush` has left of the job."""
+    """Return the recordings with values that a newer record has encrypted. `rows` is the result of `to_flush`."""
     found = list(filter(None, map(attrgetter("unrecorded"), job.ended)))
     if len(rows) < len(job.finished):
         current = {row.number for row in rows}
@@ -60,14 +61,14 @@ def recordings_outdated(job: FlushJob, rows: Sequence[FinishedRow]) -> list[int]
 
 
 def before_copy(connection: sqlite3.Connection, rows: Sequence[_Row], times: Mapping[int, float]) -> None:
-    """Take out the records that another node has later ones of."""
+    """Delete the records for which another node has sent a newer version."""
     for row in rows:
         if row.number in times:
             _prepare_replacement(connection, row, times[row.number], retains_replaced=False)
 
 
 def page(connection: sqlite3.Connection, after: int, limit: int) -> list[tuple[int, str, float]]:
-    """(number, id, when), in order."""
+    """Return (number, id, rewrite time) for the executions after the number `after`, in order."""
     found = connection.execute(
         "SELECT * FROM rewritten WHERE number > ? ORDER BY number LIMIT ?", (after, limit)
     )
@@ -77,7 +78,7 @@ def page(connection: sqlite3.Connection, after: int, limit: int) -> list[tuple[i
 def records_after(
     connection: sqlite3.Connection, after: int, *, rows_max: int, bytes_max: int
 ) -> list[tuple[int, bytes]]:
-    """(number, record) of ended executions, in order: what may have to be written anew. Empty at the end."""
+    """Return the next (number, record) pairs of ended executions, as candidates for rewriting. Empty at the end."""
     found = connection.execute(
         "SELECT number, record FROM executions WHERE number > ? ORDER BY number LIMIT ?", (after, rows_max)
     )
@@ -91,7 +92,10 @@ def records_after(
 
 
 def as_of(copy_time: float) -> dict[str, str]:
-    """By table, a condition for the rows that a copy of this moment takes: it has no keys for a later record."""
+    """Return, for each table, the SQL condition that selects the rows for a copy made at `copy_time`.
+
+    The copy has no keys for records that were rewritten later.
+    """
     later = (
         f"EXISTS (SELECT 1 FROM rewritten WHERE rewritten.number = {{}}.number AND at > {float(copy_time)!r})"  # noqa: S608 - a number
     )
@@ -110,7 +114,7 @@ def _rewritten_at(connection: sqlite3.Connection, number: int) -> float:
 def _prepare_replacement(
     connection: sqlite3.Connection, row: _Row, at: float, *, retains_replaced: bool
 ) -> bool:
-    """False: what is here is later."""
+    """Record a rewrite and delete the old row. Return False if the stored record is newer."""
     if _rewritten_at(connection, row.number) > at:
         return False
     connection.execute("INSERT OR REPLACE INTO rewritten VALUES (?, ?, ?)", (row.number, row.id, at))

@@ -1,4 +1,4 @@
-"""Ridding both stores of the bytes of what was deleted in them. Flushes wait while a file is written anew."""
+"""Removes the bytes of deleted data from both stores. Flushes wait while a file is rewritten."""
 
 from __future__ import annotations
 
@@ -18,13 +18,14 @@ _POLL_INTERVAL_S: Final = 0.25
 
 
 async def scrub_stores(stores: Stores, *, wait_s: float) -> None:
-    """Afterwards neither file, nor its WAL, has anything that flushes before the call have deleted or replaced.
+    """Rewrite both files, so that neither they nor their WALs contain data that earlier flushes deleted or replaced.
 
-    Raises StorageFull, and Unavailable for an error of the disk or a reader that takes more than `wait_s`."""
+    Raises `StorageFull`, or `Unavailable` for a disk error or a reader that takes longer than `wait_s`.
+    """
     live, history = stores._live, stores._history
     try:
         await _retry_until(stores, history.forget_replaced, wait_s, "a backup is being made of this node")
-        # Else each try would write the first file anew, and fail at the second.
+        # Check first, or each retry would rewrite the first file and then fail on the second.
         await stores._write(
             lambda: stores._exclusively(lambda: check_free_space(history._connection, history.path))
         )
@@ -48,18 +49,18 @@ def _is_disk_full(error: sqlite3.Error | OSError) -> bool:
 
 async def _scrub(stores: Stores, connection: sqlite3.Connection, path: Path, wait_s: float) -> None:
     is_read = f"{path.name} is being read, by a snapshot, a backup or another program"
-    # Before, too: behind a reader that stays, each try would add the whole file to the WAL.
+    # Empty the WAL first too. With a long-running reader, each retry would add the whole file to it.
     await _retry_until(stores, lambda: empty_wal(connection, path), wait_s, is_read)
     cancelled = threading.Event()
     try:
         await stores._write(lambda: stores._exclusively(lambda: rebuild(connection, path, cancelled.is_set)))
     finally:
-        cancelled.set()  # a node that stops does not wait for gigabytes
+        cancelled.set()  # so that shutdown does not wait for a large file
     await _retry_until(stores, lambda: empty_wal(connection, path), wait_s, is_read)
 
 
 async def _retry_until(stores: Stores, succeeds: Callable[[], bool], wait_s: float, why_not: str) -> None:
-    """Try in the writers' thread; flushes have their turn between."""
+    """Retry `succeeds` in the writer thread until it returns True. Flushes run between the tries."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + wait_s
     while not await stores._write(lambda: stores._exclusively(succeeds)):

@@ -1,4 +1,4 @@
-"""Opening SQLite the way both stores want it."""
+"""SQLite helpers that both stores share."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _BYTES_AT_ONCE: Final = 512 * 1024  # a compiled statement keeps a copy of its l
 
 
 class StoreDamaged(ThaiyyalError):
-    """A store's file cannot be used; the text names it and what can be done."""
+    """Raised when a store's file is unusable. The message names the file and the remedy."""
 
     code = "store_damaged"
     definite = True
@@ -26,10 +26,10 @@ class StoreDamaged(ThaiyyalError):
 def open_database(
     path: Path, schema: str, *, version: int, reads: tuple[int, ...] = ()
 ) -> sqlite3.Connection:
-    """A connection for writing: WAL, every commit synced. Makes the file and its tables if they are not there.
+    """Open a connection for writing, in WAL mode and with every commit synced. Create missing files and tables.
 
-    A file of an earlier format in `reads` gets the tables that it lacks, and this version's number. Only the node's
-    user can read the file: definitions and named clients may hold secrets.
+    A file in one of the earlier formats `reads` is upgraded to `version`. Only the node's user can read the file,
+    because definitions and HTTP clients may contain secrets.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     drop_rebuilt(path)
@@ -40,7 +40,7 @@ def open_database(
     try:
         connection.execute("PRAGMA auto_vacuum=INCREMENTAL")
         connection.execute("PRAGMA journal_mode=WAL")
-        connection.execute("PRAGMA synchronous=FULL")  # durable_index() is a promise to the log
+        connection.execute("PRAGMA synchronous=FULL")  # the log relies on `durable_index`
         connection.execute("PRAGMA temp_store=MEMORY")
         found = connection.execute("PRAGMA user_version").fetchone()[0]
         if found not in (0, version, *reads):
@@ -62,7 +62,7 @@ def open_database(
 
 
 def open_reader(path: Path) -> sqlite3.Connection:
-    """A second connection to an existing file, for reading."""
+    """Open a read-only connection to an existing file."""
     connection = sqlite3.connect(
         f"{path.resolve().as_uri()}?mode=ro",
         uri=True,
@@ -77,8 +77,10 @@ def open_reader(path: Path) -> sqlite3.Connection:
 def insert_rows(
     connection: sqlite3.Connection, statement: str, rows: Sequence[Sequence[Any]], *, blob: int | None
 ) -> None:
-    """In their order, many in one statement: each statement takes the interpreter's lock from the event loop, twice.
-    `statement` has `{}` for the values; `blob` is the column that may be big."""
+    """Insert rows in order, many per statement, because each statement takes the GIL from the event loop twice.
+
+    `statement` has `{}` for the values. `blob` is the index of the column that may be large.
+    """
     if not rows:
         return
     placeholders = f"({', '.join('?' * len(rows[0]))})"
@@ -94,11 +96,11 @@ def insert_rows(
 
 
 def rebuilt_path(path: Path) -> Path:
-    """Where the copy of a file is while that is written anew (rebuilding.py)."""
+    """Return the path of the temporary copy that vacuum.py makes of a file."""
     return path.with_name(f"{path.name}-rebuilt")
 
 
 def drop_rebuilt(path: Path) -> None:
-    """Remove that copy; a process that was killed may have left it."""
+    """Delete a file's temporary copy, which a killed process may have left."""
     for end in ("", "-journal"):
         Path(f"{rebuilt_path(path)}{end}").unlink(missing_ok=True)

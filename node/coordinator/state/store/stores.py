@@ -1,8 +1,8 @@
-"""Both stores of a replica: opened together, flushed in the background, always to one applied index.
+"""The two stores of a replica, which are opened together and flushed in the background to the same index.
 
-Every flush writes history.db, then live.db. A failed write is tried again with the same job until it succeeds;
-meanwhile `problem` says why, and the coordinator takes no starts. Ended executions stay readable in memory until they
-are in history.
+Every flush writes `history.db` and then `live.db`. A failed write is retried with the same job until it succeeds.
+Meanwhile `problem` has the reason, and the coordinator accepts no starts. Ended executions stay readable in memory
+until they are in the history.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class RunBlocking(Protocol):
 
 
 class _Thread:
-    """One thread; the production RunBlocking."""
+    """The production `RunBlocking`, which uses one thread."""
 
     def __init__(self, name: str) -> None:
         self._executor = ThreadPoolExecutor(1, thread_name_prefix=name)
@@ -62,7 +62,7 @@ class _Thread:
 
 
 class Stores:
-    """Owner of both files. One per data directory."""
+    """Manages `live.db` and `history.db`. There is one instance per data directory."""
 
     def __init__(
         self,
@@ -72,7 +72,7 @@ class Stores:
         run_blocking: RunBlocking | None = None,
         tables: Tables = CORE,
     ) -> None:
-        """Opens (or makes) the files. Raises sqlite3.Error, StoreDamaged."""
+        """Open or create the files. Raises `sqlite3.Error` or `StoreDamaged`."""
         self._settings = settings
         self._tables = tables
         self._threads: list[_Thread] = []
@@ -97,36 +97,38 @@ class Stores:
         self._reader = HistoryReader(directory / "history.db")
         self._ended: list[FinishedExecution] = []
         self._audited: list[AuditRow] = []  # not in history.db yet
-        self._recorded: list[FeatureRecord] = []  # the same
-        self._recorded_events: list[NumberedEvent] = []  # the same
+        self._recorded: list[FeatureRecord] = []  # not in history.db yet
+        self._recorded_events: list[NumberedEvent] = []  # not in history.db yet
         self._by_id: dict[str, FinishedExecution] = {}  # waiting for history.db, or being written there
         self._plans_known: dict[bytes, float] = {}  # plan -> when its use was last written
         self._live_index = 0
         self._accepted_at_flush = 0
         self._job: FlushJob | None = None
         self._write_lock = threading.Lock()
-        """Held by whoever writes: the writer's thread, or raft's that installs a snapshot."""
-        self._is_copying_audit = False  # its gap closes in memory before that is committed
+        """The lock for all writes, taken by the writer thread or by the Raft thread that installs a snapshot."""
+        self._is_copying_audit = False  # the audit gap closes in memory before the commit
         self._flushed = asyncio.Event()  # replaced by each flush that ends
         self.problem: str | None = None
-        """Why the last write failed; None when it succeeded."""
+        """The reason that the last write failed, or None."""
         self.exemptions: Callable[[], RetentionExemptions] = RetentionExemptions
-        """What retention leaves alone. Asked on the loop when a flush begins: to be set before the first one."""
+        """Returns the retention exemptions. It is called on the event loop at each flush, so set it before
+        the first.
+        """
         self.skipped: tuple[float, float] | None = None
-        """(since, until) of the cluster time that snapshots have passed over since the start."""
+        """The (since, until) cluster time that snapshots have skipped since startup."""
         self.flushes = 0
         self.rows_written = 0
         self.big_bytes = 0
-        """Of big live executions, in the last flush."""
+        """The total size of the large live executions in the last flush."""
         self.history_written = 0
 
     def load(self) -> tuple[State, int, int]:
-        """(state, applied index, term) from disk. Before anything else."""
+        """Load and return (state, applied index, term). Call this first."""
         state, self._live_index, term = self._live.load()
         self._accepted_at_flush = state.accepted
         history = self._history
         if history.applied_index < self._live_index:
-            # It is written first, so a snapshot was being installed when the node died, or the file was lost.
+            # History is written first, so the node crashed while installing a snapshot, or the file was lost.
             if history.gap is None or history.gap.log_index != self._live_index:
                 history.mark_gap(self._live_index, since=0.0)
             self._recordings_after_snapshot(state)
@@ -135,7 +137,7 @@ class Stores:
         return state, self._live_index, term
 
     async def close(self) -> None:
-        """Let go of files and threads. What was not flushed is in the log."""
+        """Close the files and stop the threads. Unflushed changes remain in the log."""
         await self._write(lambda: None)
         await self._read(self._reader.close)
         self._live.close()
@@ -143,25 +145,25 @@ class Stores:
         for thread in self._threads:
             thread.close()
 
-    # ---- what has ended ---------------------------------------------------------------------------------------
+    # ---- history -------------------------------------------------------------------------------------------
 
     def add_ended(self, finished: Iterable[FinishedExecution]) -> None:
-        """Executions that have become terminal; readable from now on."""
+        """Queue ended executions for the next flush. They are readable immediately."""
         for ended in finished:
             self._ended.append(ended)
             self._by_id.pop(ended.execution.id, None)  # one that was retried is the newest
             self._by_id[ended.execution.id] = ended
 
     def add_audited(self, rows: Iterable[AuditRow]) -> None:
-        """New records of the audit log; readable after the next flush."""
+        """Queue audit records. They are readable after the next flush."""
         self._audited.extend(rows)
 
     def add_recorded(self, rows: Iterable[FeatureRecord]) -> None:
-        """New lines that features keep; `recorded` has them at once."""
+        """Queue feature records. `recorded` returns them immediately."""
         self._recorded.extend(rows)
 
     async def recorded(self, owner: str, *, below: int, limit: int) -> list[FeatureRecord]:
-        """The last lines of an owner, newest first, before the line `below`."""
+        """Return an owner's feature records before the line `below`, newest first."""
         waiting = self._recorded if self._job is None else self._job.recorded + self._recorded
         fresh = {row.line: row for row in waiting if row.owner == owner and row.line < below}
         written = await self.read_history(lambda history: history.records(owner, below=below, limit=limit))
@@ -169,7 +171,7 @@ class Stores:
         return [lines[line] for line in sorted(lines, reverse=True)][:limit]
 
     def add_recorded_events(self, events: Iterable[NumberedEvent]) -> int:
-        """New moves of recordings; `recording` has them at once. Returns how many no flush has taken yet."""
+        """Queue recorded events, and return how many wait for a flush. `recording` returns them immediately."""
         waiting = len(self._recorded_events)
         if waiting >= self._settings.moves_waiting_max or not self._settings.recordings_bytes_max:
             return waiting
@@ -177,8 +179,11 @@ class Stores:
         return len(self._recorded_events)
 
     async def recording(self, number: int, *, moves: int = 0) -> list[RecordingPart]:
-        """What is kept of the recording that `Execution.recording` names, written or not: from its first move on, in
-        order, without overlap. Raises Unavailable when it has fewer than `moves`, and the copy may bring more."""
+        """Return the parts of a recording from its first event, in order, without overlap, including unwritten ones.
+
+        `number` is `Execution.recording`. Raises `Unavailable` if it has fewer than `moves` events and the history copy
+        may add more.
+        """
         if not number or not self._settings.recordings_bytes_max:
             return []
         gap, bytes_max = self.recordings_gap, self._settings.recordings_execution_bytes_max
@@ -191,7 +196,7 @@ class Stores:
         return parts
 
     async def has_recording(self, number: int) -> bool:
-        """Whether `recording` has its first move; none is read."""
+        """Return whether a recording has its first event, without reading any event."""
         if not number or not self._settings.recordings_bytes_max:
             return False
         is_unwritten = any(each[1] == 0 for each in self._unwritten_events(number))
@@ -206,21 +211,24 @@ class Stores:
         return [each for each in waiting if each[0] == number]
 
     def ended_in_memory(self, execution_id: str) -> FinishedExecution | None:
-        """One that history.db may not have yet."""
+        """Return an ended execution that may not be in `history.db` yet, or None."""
         return self._by_id.get(execution_id)
 
     def all_ended_in_memory(self) -> Iterator[FinishedExecution]:
-        """Newest last."""
+        """Iterate over the ended executions that may not be in `history.db` yet, newest last."""
         return iter(self._by_id.values())
 
     async def read_history(self, query: Callable[[HistoryReader], T]) -> T:
         """Run a query on history.db in its thread."""
         return await self._read(lambda: query(self._reader))
 
-    # ---- what analytics takes over ----------------------------------------------------------------------------
+    # ---- the analytics backlog -----------------------------------------------------------------------------
 
     def track_analytics_backlog(self, *, is_new: bool) -> Path:
-        """From now on; before the first flush. `is_new`: its tables have nothing. Returns where history.db is."""
+        """Start tracking the analytics backlog, and return the path of `history.db`.
+
+        Call this before the first flush. `is_new` means that the analytics tables are empty.
+        """
         self._exclusively(
             lambda: self._history.analytics_backlog.begin(self._history.applied_index, is_new=is_new)
         )
@@ -228,44 +236,44 @@ class Stores:
 
     @property
     def analytics_backlog(self) -> AnalyticsBacklog:
-        """Of what is in history.db."""
+        """The executions in `history.db` that analytics has not ingested yet."""
         return self._history.analytics_backlog.backlog
 
     async def release_ingested(self, ingested: IngestionProgress) -> None:
-        """Raises sqlite3.OperationalError."""
+        """Remove ingested executions from the backlog. Raises `sqlite3.OperationalError`."""
         await self._write(lambda: self._exclusively(lambda: self._history.release_ingested(ingested)))
 
     async def reingest_all(self) -> None:
-        """The tables have lost something: all of the history is to be looked at. Raises sqlite3.OperationalError."""
+        """Put the whole history into the backlog after analytics has lost data. Raises `sqlite3.OperationalError`."""
         await self._write(lambda: self.track_analytics_backlog(is_new=True))
 
     # ---- the gap in history -----------------------------------------------------------------------------------
 
     @property
     def gap(self) -> HistoryGap | None:
-        """What may be missing in history.db of ended executions; None: nothing."""
+        """The ended executions that may be missing from `history.db`, or None."""
         return self._history.gap
 
     @property
     def audit_gap(self) -> AuditGap | None:
-        """What is missing there of the audit log; None: nothing."""
+        """The audit records that are missing from `history.db`, or None."""
         return self._history.audit.gap
 
     @property
     def recordings_gap(self) -> RecordingsGap | None:
-        """What may be missing there of recordings; None: nothing."""
+        """The recordings that may be missing from `history.db`, or None."""
         return self._history.recordings.gap
 
     @property
     def is_complete(self) -> bool:
-        """None of them is missing anything."""
+        """Whether the executions, the audit log and the recordings are all without a gap."""
         history = self._history
         has_gap = history.gap or history.audit.gap is not None or history.recordings.gap
         return not has_gap and not self._is_copying_audit
 
     @property
     def history_index(self) -> int:
-        """history.db has everything that ended up to here, but for its gap."""
+        """The log index up to which `history.db` has all ended executions, except for its gap."""
         return self._history.applied_index
 
     async def copy_in(self, page: HistoryPage, gap: HistoryGap, *, now: float) -> int:
@@ -285,7 +293,7 @@ class Stores:
         )
 
     async def copy_audit(self, found: AuditRange) -> int:
-        """Write records that were copied. Raises Unavailable when they do not fit the chain."""
+        """Write copied audit records. Raises `Unavailable` if they do not match the chain."""
         self._is_copying_audit = True
         try:
             return await self._write(lambda: self._exclusively(lambda: self._history.copy_audit(found)))
@@ -293,15 +301,18 @@ class Stores:
             self._is_copying_audit = False
 
     async def release_audit(self, position: ChainPosition) -> bool:
-        """The records up to here are in segments, and some of their rows go. False: more are left. None goes while a
-        backup is made, which has no later segment than its moment. Raises sqlite3.OperationalError."""
+        """Delete some audit rows up to a position that segments now cover. Return False if more remain.
+
+        Nothing is deleted during a backup, because that lacks segments made after it started. Raises
+        `sqlite3.OperationalError`.
+        """
         history = self._history
         return await self._write(
             lambda: self._exclusively(lambda: bool(history.copies) or history.audit.release(position))
         )
 
     async def close_gap(self) -> None:
-        """Take history as whole, for good."""
+        """Permanently treat the history as complete."""
         await self._write(lambda: self._exclusively(self._history.close_gap))
 
     def _exclusively(self, work: Callable[[], T]) -> T:
@@ -309,33 +320,33 @@ class Stores:
             return work()
 
     async def wait_flushed(self) -> None:
-        """Until the next flush has ended."""
+        """Wait until the next flush has ended."""
         await self._flushed.wait()
 
     # ---- flushing ---------------------------------------------------------------------------------------------
 
     @property
     def durable_index(self) -> int:
-        """Both files hold everything up to here."""
+        """The log index up to which both files are written."""
         return min(self._live_index, self._history.applied_index)
 
     @property
     def waiting(self) -> int:
-        """Ended executions that no flush has taken yet."""
+        """The number of ended executions that wait for the next flush."""
         return len(self._ended)
 
     @property
     def unwritten(self) -> int:
-        """Ended executions that are not in history.db yet, those of a flush under way included."""
+        """The number of ended executions that are not in `history.db` yet, including those in a running flush."""
         return len(self._by_id)
 
     @property
     def is_flushing(self) -> bool:
-        """A job is under way."""
+        """Whether a flush is running."""
         return self._job is not None
 
     def begin(self, state: State, index: int, term: int) -> None:
-        """Fix what the next flush writes: everything up to `index`, which must be what `state` is at."""
+        """Start a flush of all changes up to `index`, which must be the applied index of `state`."""
         assert self._job is None, "one flush at a time"
         ended, self._ended = self._ended, []
         audited, self._audited = self._audited, []
@@ -356,20 +367,20 @@ class Stores:
         self._accepted_at_flush = state.accepted
         for finished in ended:
             plan, definition = finished.execution.plan, finished.definition
-            name = plan if definition.plan.marks is None else plan + b" marked"  # it may get its marks later
+            name = plan if definition.plan.marks is None else plan + b" marked"  # it may be classified later
             if state.now - self._plans_known.get(name, float("-inf")) > PLAN_REFRESH_S:
                 self._plans_known[name] = state.now
                 self._job.plans[plan] = (encode(definition.plan), definition.payload)
         if len(self._plans_known) > 10 * self._settings.compiled_max:
-            self._plans_known.clear()  # they are written once more than needed
+            self._plans_known.clear()  # costs only one redundant write each
 
     async def finish(self, state: State) -> None:
-        """Encode and write what `begin` fixed. Returns when it is on disk; tries for ever while the disk refuses."""
+        """Encode and write the flush that `begin` started. Disk errors are retried until the data is on disk."""
         job = self._job
         if job is None:
-            return  # a snapshot has taken its place
+            return  # a snapshot has superseded it
         while not job.encode_some(state, count_max=self._settings.encode_slice):  # noqa: ASYNC110
-            await asyncio.sleep(0)  # the loop's turn between slices; there is nothing to wait for
+            await asyncio.sleep(0)  # yield to the event loop between slices
         while True:
             try:
                 await self._write(lambda: self._write_job(job))
@@ -384,7 +395,7 @@ class Stores:
                 continue
             break
         if self._job is not job:
-            return  # as above; what had ended waits for the next flush
+            return  # superseded by a snapshot; ended executions go with the next flush
         if self.problem is not None:
             log.info("the store can be written again", extra={"event": "coordinator.store_recovered"})
             self.problem = None
@@ -403,7 +414,7 @@ class Stores:
 
     def _write_job(self, job: FlushJob) -> None:
         with self._write_lock:
-            if self._job is job and not job.is_written:  # it is, if who waited for that was cancelled
+            if self._job is job and not job.is_written:  # already written if an earlier caller was cancelled
                 self._history.write(job)
                 self._live.write(job)
                 job.is_written = True
@@ -411,12 +422,15 @@ class Stores:
     # ---- snapshots --------------------------------------------------------------------------------------------
 
     def begin_snapshot(self) -> tuple[int, Iterator[bytes]]:
-        """A copy of live.db as it is now."""
+        """Return (applied index, chunks) for the current content of `live.db`."""
         return self._live.begin_snapshot()
 
     def install(self, index: int, chunks: Iterable[bytes]) -> tuple[State, int]:
-        """*(any thread; meanwhile nothing is applied and no flush begins)* Replace live.db by the snapshot of entry
-        `index`; the state that it holds. A flush under way is given up; what had ended goes with the next one."""
+        """Replace `live.db` with the snapshot at `index`, and return its state and applied index.
+
+        Any thread may call this, while no entry is applied and no flush starts. A running flush is abandoned, and its
+        history rows go with the next one.
+        """
         with self._write_lock:
             since = self._live.now()
             self._history.mark_gap(index, since=since)
@@ -437,7 +451,7 @@ class Stores:
         return state, installed
 
     def _recordings_after_snapshot(self, state: State) -> set[int]:
-        """Those of executions that are live in it, or whose end waits for a flush."""
+        """Clean up recordings after a snapshot. Return those whose executions are live or wait for a flush."""
         live_recordings = {x.recording for x in state.executions.values()}
         live_recordings.update(each.execution.recording for each in list(self._by_id.values()))
         self._history.recordings_after_snapshot(
@@ -447,7 +461,7 @@ class Stores:
         return live_recordings
 
     def stats(self) -> dict[str, Any]:
-        """Gauges for the status page."""
+        """Return the gauges for the status page."""
         recordings, gap = self._history.recordings.stats, self.recordings_gap
         return {
             "durable_index": self.durable_index,

@@ -1,10 +1,10 @@
-"""Writing an SQLite file anew, so that it has no byte of what was deleted or replaced in it.
+"""Rewrites an SQLite file so that no bytes of deleted or replaced rows remain.
 
-`secure_delete` is not enough: a row that SQLite moves to another page may leave a copy in the unused part of the first.
-Of 10,000 rows of keys that were erased among 100,000, it left 2 seeds and 4 digests (SQLite 3.40).
+`secure_delete` is not enough, because a row that moves to another page can leave a copy in the unused part of the
+first. After erasing 10,000 of 100,000 key rows, it left 2 seeds and 4 digests (SQLite 3.40).
 
-This is VACUUM, but for the place of its copy: beside the file, not in memory or in the system's temporary directory.
-Everything here blocks, and is called by whoever may write.
+This works like VACUUM, but puts the temporary copy next to the file instead of in memory or in the system's temporary
+directory. All functions block, and only the current writer may call them.
 """
 
 from __future__ import annotations
@@ -20,16 +20,17 @@ from typing import Final
 from node.coordinator.state.store.sqlite import drop_rebuilt, rebuilt_path
 from node.errors import StorageFull
 
-_MARGIN_BYTES: Final = 16 << 20  # for those who write to the same disk meanwhile
-_PAGES_AT_ONCE: Final = 4096  # between two looks at `is_given_up`
-_STEPS_AT_ONCE: Final = 200_000  # some milliseconds; each look waits for the interpreter's lock
+_MARGIN_BYTES: Final = 16 << 20  # for concurrent writers to the same disk
+_PAGES_AT_ONCE: Final = 4096  # between two checks of `is_cancelled`
+_STEPS_AT_ONCE: Final = 200_000  # a few milliseconds; each check waits for the GIL
 _READERS_WAIT_MS: Final = 200  # longer than a search takes; nobody can write meanwhile
 
 
 def rebuild(connection: sqlite3.Connection, path: Path, is_cancelled: Callable[[], bool]) -> None:
-    """Replace every page, in one transaction; readers go on. The old pages are gone after `empty_wal`.
+    """Replace every page in one transaction, without blocking readers. The old pages are gone after `empty_wal`.
 
-    Raises StorageFull, OSError and sqlite3.Error, also when it is given up; the file is then as it was."""
+    Raises `StorageFull`, `OSError` or `sqlite3.Error`, the last also on cancellation. The file is then unchanged.
+    """
 
     def check_cancelled(*progress: int) -> None:
         if is_cancelled():
@@ -51,7 +52,7 @@ def rebuild(connection: sqlite3.Connection, path: Path, is_cancelled: Callable[[
 
 
 def empty_wal(connection: sqlite3.Connection, path: Path) -> bool:
-    """Move the WAL into the file and cut it to nothing, durably. False: a reader still needs it."""
+    """Checkpoint the WAL and truncate it durably. Return False if a reader still needs it."""
     (usual_ms,) = connection.execute("PRAGMA busy_timeout").fetchone()
     connection.execute(f"PRAGMA busy_timeout={_READERS_WAIT_MS}")
     try:
@@ -60,7 +61,7 @@ def empty_wal(connection: sqlite3.Connection, path: Path) -> bool:
         connection.execute(f"PRAGMA busy_timeout={usual_ms}")
     if is_busy:
         return False
-    # SQLite does not sync the cut. It has no lock on the WAL that closing a descriptor could drop.
+    # SQLite does not sync the truncation. It has no lock on the WAL that closing a descriptor could drop.
     for each in (f"{path.resolve()}-wal", path.parent):
         descriptor = os.open(each, os.O_RDONLY | os.O_CLOEXEC)
         try:
@@ -71,7 +72,7 @@ def empty_wal(connection: sqlite3.Connection, path: Path) -> bool:
 
 
 def check_free_space(connection: sqlite3.Connection, path: Path) -> None:
-    """For the copy, and for the same once more in the WAL. Raises StorageFull."""
+    """Raise `StorageFull` unless the disk has space for the copy, and for the same amount again in the WAL."""
     pages, unused, page_bytes = [
         connection.execute(f"PRAGMA {name}").fetchone()[0]
         for name in ("page_count", "freelist_count", "page_size")

@@ -1,12 +1,12 @@
-"""What steps have used, and what they were refused: as rules to copy.
+"""The egress log: the resources that steps used or were denied, with suggested policies.
 
-    background.py  listens at the door of every node; refusals go to the attempt's lines, the audit log, the metrics
-    tally.py       what a node has seen and not yet told
-    state.py       what the cluster keeps of it: bounded for each step, workflow and tenant
-    wording.py     a use as a rule, and what to do about a refusal
-    report.py      all of them as a text of rules; what other rules would decide
+This package only observes, and makes no access decisions. Start with `background.py`.
 
-Nothing here decides anything.
+    background.py   listens to the access broker; writes denials to step logs, audit log and metrics
+    buffer.py       the accesses that a node has not yet reported
+    state.py        the replicated log, bounded per step, workflow and tenant
+    suggestions.py  the policy for one access, and advice on a denial
+    report.py       a policy text for all accesses, and the effect of other policies
 """
 
 STABLE_ID = "reach"

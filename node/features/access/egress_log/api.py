@@ -1,4 +1,4 @@
-"""/v1/access/reach: what steps have used and were refused, and what other rules would cut off."""
+"""The /v1/access/reach routes: the egress log, and previews of what new policies would block."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _FLAG: Final = {"enum": ["0", "1"]}
 
 
 class ReachPlanBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/access/reach:plan`. `text`: rules, instead of the tenant's. `days`: how far back uses count."""
+    """The policies to preview in place of the tenant's. `days` is how much of the egress log to test them against."""
 
     text: Annotated[str, Meta(max_length=rules_bytes_max)]
     days: Annotated[float, Meta(gt=0, le=366)] = 30.0
@@ -62,9 +62,9 @@ class ReachPlanBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource="Some",
 )
 async def get_egress_log(call: Call) -> AnyReply:
-    """What the steps of workflows have used and were refused, and the same as rules.
+    """List the resources that steps used or were denied, with matching policies.
 
-    A first use is there within a moment; counts and last times may be a minute behind.
+    A first access appears almost immediately. Counts and times of last use may lag by a minute.
     """
     parameters, tenant = call.query(), call.caller.tenant
     within_s, by_step = parameters.number("since_s") or 30 * _DAY_S, parameters.flag("by_step")
@@ -104,9 +104,9 @@ async def get_egress_log(call: Call) -> AnyReply:
     is_dry_run=True,
 )
 async def plan_egress_policy(call: Call) -> AnyReply:
-    """What these rules would cut off of what steps have used, and what they would open.
+    """Preview which recorded step accesses the given policies would block or newly allow.
 
-    Whether a host is public is judged by its name.
+    Whether a host is public is inferred from its name.
     """
     fields, tenant = await call.read(ReachPlanBody), call.caller.tenant
     try:
@@ -142,9 +142,9 @@ async def plan_egress_policy(call: Call) -> AnyReply:
 
 
 async def _fetch_egress_log(call: Call, log_query: GetEgressLog) -> EgressLogView:
-    if 1 < call.node.level() < LEVEL:  # a leader has said so, and may not know the question
+    if 1 < call.node.level() < LEVEL:  # The leader may be too old to understand the query.
         raise Conflict(f"this needs feature level {LEVEL} of the cluster: upgrade all of its nodes first")
-    with suppress(Unavailable):  # no steps run beside this API
+    with suppress(Unavailable):  # No steps run in this process.
         await call.node.service(EgressLogRecorder).flush()
     found = await call.call_leader(log_query)
     return await call.node.opening.texts(found) if found.uses else found

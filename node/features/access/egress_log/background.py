@@ -1,5 +1,8 @@
-"""Listens at the door of this node. Uses go to the leader; a refusal is also a line of its attempt, a record of the
-audit log and a number. Secrets are taken out of each name first; where a tenant's values are sealed, names are too."""
+"""Records the decisions of this node's access broker and reports them to the leader.
+
+A denial also goes to the attempt's log, the audit log and a metric. Secrets are first redacted from resource names. If
+a tenant's values are encrypted, its resource names are too.
+"""
 
 from __future__ import annotations
 
@@ -38,29 +41,29 @@ from node.worker.messages import LogLine
 log = logging.getLogger(__name__)
 
 REPEATS_INTERVAL_S: Final = 60.0
-"""Repetitions are told in one go."""
+"""The interval at which repeated accesses are reported, in one batch."""
 PAUSE_S: Final = 0.2
-"""After each report: what is new meanwhile goes together."""
+"""The pause after each report, during which new accesses are batched."""
 RETRY_S: Final = 2.0
 FLUSH_TIMEOUT_S: Final = 2.0
-"""Who asks this node waits so long for what it has seen itself."""
+"""How long an API request waits for this node's own observations to reach the leader."""
 DRAIN_S: Final = 0.5
 PRUNE_INTERVAL_S: Final = 3600.0
 PORT_WAIT_S: Final = 0.25
-"""For the runner to say at which port a name was wanted, that the resolver has refused."""
+"""The time to wait for a runner to report the port of a host whose DNS lookup was denied."""
 refusal_lines_max: Final = 20
-"""Of one attempt."""
+"""The maximum number of denials written to one attempt's log."""
 audited_max: Final = 20
-"""Refusals of steps that a node records one by one in a minute; the rest is counted, for as many steps."""
+"""The denials that a node audits individually per minute. The rest are counted, for at most this many steps."""
 _EXECUTIONS_MAX: Final = 10_000
 
 
 class EgressLogRecorder(BackgroundService):
-    """Owner of what this node has seen."""
+    """Collects the accesses of this node's steps for the egress log."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service and subscribe it to the access broker."""
         service = cls(node)
         node.access_broker.listen(service.on_access)
         node.access_broker.listen_for_failures(service.on_failure)
@@ -71,22 +74,22 @@ class EgressLogRecorder(BackgroundService):
         self._loop = asyncio.get_running_loop()
         self._buffer = EgressBuffer()
         self._wake = asyncio.Event()
-        self._flushed = asyncio.Event()  # all that was due
+        self._flushed = asyncio.Event()  # Set when everything due is reported.
         self._flushed.set()
         self._refused: WeakKeyDictionary[AccessSession, list[str]] = WeakKeyDictionary()
         self._in_executions: set[tuple[str, EgressKey]] = set()
         self._audit_budget = audited_max
-        self._unaudited: Counter[tuple[str, str, str]] = Counter()  # by tenant, who, action
+        self._unaudited: Counter[tuple[str, str, str]] = Counter()  # By (tenant, step, action).
         self._refused_total: Counter[str] = Counter()
 
     def figures(self) -> dict[str, Any]:
-        """See Part."""
+        """Return the denial counts for metrics."""
         return {"refused_total": dict(self._refused_total)}
 
-    # ---- from the door ----------------------------------------------------------------------------------------
+    # ---- access broker events ------------------------------------------------------------------------------
 
     def on_access(self, use: AccessEvent) -> None:
-        """See Door.listen."""
+        """Record an allowed or denied access. If a host has no port, wait briefly for a report that includes it."""
         if use.action != "connect" or ":" in use.resource:
             self._record(use)
             return
@@ -101,9 +104,9 @@ class EgressLogRecorder(BackgroundService):
         use.session.at_end(record_unless_port_known)
 
     def on_failure(self, visit: AccessSession, step: str, text: str) -> None:
-        """See Door.listen_for_failures: only a line, since no rule has a part in it."""
+        """Write an access failure to the attempt's log only, because no policy was involved."""
         execution_id, segment, path, attempt = visit.key
-        with contextlib.suppress(ThaiyyalError):  # the keys of its tenant cannot be had here
+        with contextlib.suppress(ThaiyyalError):  # The tenant's keys are unavailable here.
             encryptor = self._node.vault.encryptor(visit.tenant)
             text = redact_secrets(text, self._secrets_of(visit))
             text = text if encryptor is None else encryptor.encrypt_text(text)
@@ -145,7 +148,7 @@ class EgressLogRecorder(BackgroundService):
             if is_refused:
                 self._refused_total[use.action] += 1
                 self._report_denial(use, access, is_new=is_new)
-        except ThaiyyalError as error:  # the keys of its tenant cannot be had here
+        except ThaiyyalError as error:  # The tenant's keys are unavailable here.
             log.debug("a use is not kept", extra={"event": "reach.not_kept", "error": error.message})
 
     def _secrets_of(self, visit: AccessSession) -> list[tuple[str, Any]]:
@@ -153,7 +156,7 @@ class EgressLogRecorder(BackgroundService):
 
     def _redact(self, use: AccessEvent, text: str) -> str:
         secrets = self._secrets_of(use.session)
-        if use.action in ("secret", "use"):  # the name of one is often made of the name of its database
+        if use.action in ("secret", "use"):  # Such a name often contains the name of its database.
             secrets = [(name, value) for name, value in secrets if value == use.resource]
         return redact_secrets(text, secrets)
 
@@ -211,10 +214,10 @@ class EgressLogRecorder(BackgroundService):
         for (tenant, who, action), count in counted.items():
             self._audit(tenant, who, action, "", count)
 
-    # ---- to the leader ----------------------------------------------------------------------------------------
+    # ---- reporting to the leader ---------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """See Part."""
+        """Report accesses to the leader until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._run_periodic(), name="reach: now and then")
             while True:
@@ -249,7 +252,9 @@ class EgressLogRecorder(BackgroundService):
                 await leader.propose(PruneEgressLog())
 
     async def _send(self) -> bool:
-        """All that is due. It waits here until the cluster has the level for it."""
+        """Send all due accesses and return whether that succeeded. They stay buffered while the feature level is too
+        low.
+        """
         while self._node.level() >= LEVEL and (batch := self._buffer.take()):
             try:
                 await self._node.call_leader(ReportEgress(self._observations(batch)))
@@ -292,7 +297,7 @@ class EgressLogRecorder(BackgroundService):
         return found
 
     async def flush(self, timeout_s: float = FLUSH_TIMEOUT_S) -> None:
-        """Until the leader knows what this node has seen, or for a moment."""
+        """Wait until the leader has this node's observations, or until the timeout."""
         self._buffer.make_due()
         if self._buffer.has_due:
             self._send_soon()
@@ -301,7 +306,7 @@ class EgressLogRecorder(BackgroundService):
                 await self._flushed.wait()
 
     async def drain(self) -> None:
-        """See Part."""
+        """Report the remaining denials and accesses before shutdown."""
         self._flush_audit_counts()
         if self._node.level() >= LEVEL:
             await self.flush(DRAIN_S)

@@ -1,7 +1,7 @@
-"""What the steps of a node have reached for, until the leader is told. Pure: time is an argument.
+"""Buffers the accesses of a node's steps until they are reported. Pure: the time is passed in.
 
-What is new is told at once, repetitions now and then in one go. A step that makes names up has only so many new ones
-until the node begins again; the rest is one number.
+New accesses are reported immediately, and repeats in periodic batches. A step that generates resource names gets a
+limited number of entries until the next reset, and the rest share one count.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from node.features.access.egress_log.state import (
 )
 
 RESET_INTERVAL_S: Final = 3600.0
-"""So often a node forgets what it has told."""
+"""The interval at which a node forgets which accesses it has already reported."""
 
 
 class EgressKey(NamedTuple):
-    """What is counted apart."""
+    """The fields by which accesses are counted separately."""
 
     tenant: str
     workflow: str
@@ -37,7 +37,7 @@ class EgressKey(NamedTuple):
 
 @dataclass(slots=True)
 class EgressStats:
-    """How often, and of the last time."""
+    """An access count, with the details of the latest access."""
 
     count: int
     at: float
@@ -47,21 +47,22 @@ class EgressStats:
 
 
 class EgressBuffer:
-    """Owner of what is not told yet."""
+    """Holds the accesses that are not yet reported to the leader."""
 
     def __init__(self) -> None:
         self._known: set[EgressKey] = set()
-        self._counts: Counter[tuple[object, ...]] = Counter()  # of these: by workflow, and by step and action
+        # Known keys per workflow, and per step and action.
+        self._counts: Counter[tuple[object, ...]] = Counter()
         self._since = float("-inf")
         self._new: dict[EgressKey, EgressStats] = {}
         self._repeats: dict[EgressKey, EgressStats] = {}
 
     def knows(self, key: EgressKey) -> bool:
-        """Has it come by of late?"""
+        """Return whether this access was seen since the last reset."""
         return key in self._known
 
     def add(self, key: EgressKey, stats: EgressStats) -> bool:
-        """Is it new, and has a row of its own?"""
+        """Add an access. Return whether it is new and gets its own row."""
         if stats.at - self._since > RESET_INTERVAL_S or len(self._known) >= resources_max:
             self._since = stats.at
             self._known.clear()
@@ -90,24 +91,24 @@ class EgressBuffer:
             into[key] = EgressStats(
                 known.count + stats.count, last.at, last.rules, last.problem, last.execution_id
             )
-        elif len(into) < resources_max:  # else nobody has led for hours
+        elif len(into) < resources_max:  # Only fills up after hours without a leader.
             into[key] = stats
 
     def make_due(self) -> None:
-        """Repetitions are to be told, too."""
+        """Make the buffered repeats due for reporting."""
         repeats, self._repeats = self._repeats, {}
         self.requeue(repeats)
 
     def take(self) -> dict[EgressKey, EgressStats]:
-        """What is due, as much as goes into one command."""
+        """Remove and return as many due accesses as fit into one command."""
         return {key: self._new.pop(key) for key in list(self._new)[:observations_max]}
 
     def requeue(self, batch: dict[EgressKey, EgressStats]) -> None:
-        """It could not be told."""
+        """Queue accesses for the next report, for example after a failed one."""
         for key, stats in batch.items():
             self._merge(key, stats, self._new)
 
     @property
     def has_due(self) -> bool:
-        """Is there something to take?"""
+        """Whether any access is due for reporting."""
         return bool(self._new)

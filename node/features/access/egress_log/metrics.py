@@ -1,4 +1,4 @@
-"""Of what steps are refused; `background.py` counts it."""
+"""The metric for denied step accesses, which `background.py` counts."""
 
 from __future__ import annotations
 

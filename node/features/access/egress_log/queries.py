@@ -1,4 +1,4 @@
-"""What nodes tell the leader of their steps, and what they ask it."""
+"""Leader requests that write and read the egress log."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class ReportEgress(Mutation[None], frozen=True, tag=176):
-    """After an error of unknown outcome they may be counted twice."""
+    """Report the accesses of steps. A retry after an in-doubt write may count them twice."""
 
     asked_by = "any node"
     sightings: Annotated[list[EgressObservation], Meta(max_length=observations_max)]
@@ -46,7 +46,7 @@ class ReportEgress(Mutation[None], frozen=True, tag=176):
 
 
 class EgressLogEntry(Struct, frozen=True, array_like=True):
-    """A row with what its key says."""
+    """A row of the egress log, with the fields of its key."""
 
     workflow: str
     step: str
@@ -56,8 +56,12 @@ class EgressLogEntry(Struct, frozen=True, array_like=True):
 
 
 class EgressLogView(Struct, frozen=True, array_like=True):
-    """`rules`: the texts of all tenants and of this one. `walled`: tenants whose Python steps run behind walls, as far
-    as whoever asks may know; `*` is all. `nodes_with_walls`: how many of those that take steps."""
+    """A tenant's egress log, with the context needed to interpret it.
+
+    `rules` holds the cluster-wide and the tenant's policy text. `sandboxed_tenants` lists the tenants visible to the
+    caller whose Python steps are sandboxed; `*` means all. `sandbox_nodes` counts the nodes that run steps and support
+    the sandbox.
+    """
 
     since: float
     uses: list[EgressLogEntry]
@@ -67,7 +71,9 @@ class EgressLogView(Struct, frozen=True, array_like=True):
 
 
 class GetEgressLog(Query[EgressLogView], frozen=True, tag=1):
-    """Of the workflows that whoever asks may read; `workflow` "": of all these."""
+    """Get the egress log of one workflow, or of all if `workflow` is empty, limited to those that the
+    caller may read.
+    """
 
     method = "engine.reach"
     asked_by = "any node"
@@ -105,7 +111,7 @@ class GetEgressLog(Query[EgressLogView], frozen=True, tag=1):
 
 @lru_cache(maxsize=256)
 def requires_sandbox(text: str) -> bool:
-    """Of rules that were read."""
+    """Return whether a validated policy text names `connect`, which enables the sandbox."""
     return "connect" in text and any(
         "connect" in actions_of(each) for each in policies_by_name(text).values()
     )

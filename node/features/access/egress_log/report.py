@@ -1,4 +1,7 @@
-"""What steps have used as a text of rules, and what other rules would make of it. Pure, and for a thread."""
+"""Generates policies from the egress log, and evaluates other policies against it.
+
+The functions are pure, and are meant to run in a thread.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ from node.language.steps.url_rules import address_problem, parse_address
 from node.worker.broker.access_broker import NODE_REFUSAL_PREFIX, refusal_reason, refusal_text
 
 _SINGLE_POLICIES_MAX: Final = 100
-"""Rules that name one thing each; more are put together, as a tenant has only so many."""
+"""The limit on single-resource policies. Beyond it resources are combined, as a tenant's policy count is limited."""
 _RESOURCES_PER_POLICY_MAX: Final = 40
 _PRIVATE_DOMAINS: Final = (
     "localhost",
@@ -44,7 +47,9 @@ _PRIVATE_DOMAINS: Final = (
 
 
 def merge_entries(uses: Iterable[EgressLogEntry]) -> list[EgressLogEntry]:
-    """In order, each once: a thing has two rows when it was used before and since its tenant's values are sealed."""
+    """Sort entries and merge duplicates, which arise if a resource was used before and after encryption was
+    enabled.
+    """
     found: dict[tuple[object, ...], EgressLogEntry] = {}
     for use in sorted(uses, key=lambda use: use.row.last_at):
         key = use.workflow, use.is_refused, use.action, use.row.thing, use.step
@@ -58,7 +63,7 @@ def merge_entries(uses: Iterable[EgressLogEntry]) -> list[EgressLogEntry]:
 def evaluate_entry(
     evaluator: StepPolicyEvaluator, tenant: str, use: EgressLogEntry
 ) -> AuthorizationDecision | None:
-    """None: it is not known well enough what the step wanted."""
+    """Evaluate the policies for an entry. Return None if its resource is not known precisely enough."""
     resource = use.row.thing
     if use.action in evaluator.restricted_actions and (
         resource == OTHERS or why_no_policy(use.action, resource)
@@ -73,7 +78,10 @@ def evaluate_entry(
 def current_decisions(
     evaluator: StepPolicyEvaluator, tenant: str, uses: Sequence[EgressLogEntry]
 ) -> list[str | None]:
-    """For each of them: would the step get it? What the rules do not tell, a use since then may."""
+    """Return, for each entry, whether it would be allowed now, or None if that is unknown.
+
+    If the policies are inconclusive, a later successful access counts as "yes".
+    """
     last_allowed_at: dict[tuple[str, str, str], float] = {}
     for use in uses:
         if not use.is_refused and use.action == "connect":
@@ -95,7 +103,10 @@ def current_decisions(
 
 
 def _is_certain(evaluator: StepPolicyEvaluator, tenant: str, use: EgressLogEntry) -> bool:
-    """Of a yes by the rules. A refusal may have been the node's own, or for the private address of a name."""
+    """Return whether a "yes" from the policies is conclusive.
+
+    The original denial may have come from the node itself, or from a hostname that resolved to a private address.
+    """
     if use.row.problem:
         return False
     if not use.is_refused or use.action != "connect":
@@ -105,7 +116,7 @@ def _is_certain(evaluator: StepPolicyEvaluator, tenant: str, use: EgressLogEntry
 
 
 def describe_denied_entry(tenant: str, use: EgressLogEntry) -> str:
-    """In the words of the door."""
+    """Describe a denial in the same words as the access broker."""
     who = StepPrincipal(tenant, use.workflow, use.step or "…")
     if use.row.thing == OTHERS:
         return f"step {who} was refused more things ({use.action}) than are kept"
@@ -115,7 +126,7 @@ def describe_denied_entry(tenant: str, use: EgressLogEntry) -> str:
 
 
 def looks_public(endpoint: str) -> bool:
-    """By its name alone: the addresses that it had are not kept."""
+    """Guess from its name whether a host is public, because resolved addresses are not stored."""
     try:
         host = split_endpoint(endpoint)[0]
     except HostInvalid:
@@ -128,7 +139,10 @@ def looks_public(endpoint: str) -> bool:
 def suggest_policies(
     tenant: str, uses: Sequence[EgressLogEntry], now: Sequence[str | None], *, by_step: bool
 ) -> str:
-    """Rules that permit what was permitted; the rest as comments. `uses`: merged. `now`: `answers_now`."""
+    """Return policies that permit the allowed accesses, with all other entries as comments.
+
+    `uses` comes from `merge_entries`, and `now` from `current_decisions`.
+    """
     named = [use for use in uses if not use.is_refused and _can_be_named(use)]
     is_short = len(named) <= _SINGLE_POLICIES_MAX
     lines: list[str] = []
@@ -189,14 +203,13 @@ def _describe_usage(uses: Sequence[EgressLogEntry]) -> str:
     who = ", ".join(steps[:5]) + (f" and {len(steps) - 5} more" if len(steps) > 5 else "")
     when = time_text(last.last_at)[:16].replace("T", " ")
     times = "once, at" if count == 1 else f"{count:,} times, last at"
-    where = (
-        f" in {escape_cedar(last.execution_id)}" if last.execution_id else ""
-    )  # tests and triggers have none
+    # Tests and triggers have no execution.
+    where = f" in {escape_cedar(last.execution_id)}" if last.execution_id else ""
     return f"{who}: {times} {when} UTC{where}"
 
 
 def _comment(use: EgressLogEntry, principal: str, now: str | None) -> list[str]:
-    """Of what is given no rule."""
+    """Return the comment lines for an entry that gets no policy."""
     head, row = "// REFUSED " if use.is_refused else "// NO RULE for ", use.row
     if row.thing == OTHERS:
         return [f"{head}{_describe_usage([use])}: more things ({use.action}) than are kept"]
@@ -217,7 +230,7 @@ def _comment(use: EgressLogEntry, principal: str, now: str | None) -> list[str]:
 
 
 def _comment_out_invalid(lines: list[str]) -> list[str]:
-    """What would not be taken as a rule becomes a comment: a step may ask for a name that nothing can have."""
+    """Turn invalid policies into comments. They arise because a step can request a name that no resource can have."""
     try:
         parse_policies("\n".join(lines))
     except PoliciesInvalid as error:

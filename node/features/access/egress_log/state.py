@@ -1,4 +1,4 @@
-"""What steps have reached for. Nobody can crowd out another: where there is no room, whoever has most gives way."""
+"""The replicated egress log. At a limit, the owner with the most rows loses one, so none can crowd out the others."""
 
 from __future__ import annotations
 
@@ -15,32 +15,35 @@ from node.coordinator.state.tables import Rows, Table
 
 LEVEL: Final = 7
 RETENTION_S: Final = 100 * 86400.0
-"""After its last use: what runs once a quarter is still there."""
+"""The retention time after the last use, long enough for workflows that run once a quarter."""
 step_resources_max: Final = 100
-"""Of one step and action that were permitted, and as many that were refused; further ones are only counted."""
+"""The resource limit per step and action, separately for allowed and denied accesses. The excess is only counted."""
 workflow_resources_max: Final = 1_000
-"""Of all steps of a workflow; then the step with most gives way."""
+"""The row limit per workflow. The step with the most rows loses one first."""
 tenant_resources_max: Final = 5_000
-"""Of all workflows of a tenant; then the workflow with most gives way."""
+"""The row limit per tenant. The workflow with the most rows loses one first."""
 resources_max: Final = 20_000
-"""Of all tenants, some 15 MB; then the tenant with most gives way."""
+"""The total row limit, about 15 MB. The tenant with the most rows loses one first."""
 name_chars_max: Final = 300
-"""Of a step's id, and of what it reaches for; what is longer is only counted."""
+"""The maximum length of a step ID or resource name. Accesses with longer ones are only counted."""
 observations_max: Final = 200
-"""Of one command."""
+"""The maximum number of observations in one command."""
 OTHERS: Final = ""
-"""In the place of a thing, or of a step: those for which there was no room."""
-_PRUNED_MAX: Final = 2_000  # by one command
+"""The placeholder for the resources or steps that exceed a limit."""
+_PRUNED_MAX: Final = 2_000  # Rows per command.
 
 Name = Annotated[str, Meta(max_length=name_chars_max)]
 EncryptableName = Annotated[str, Meta(max_length=8 * name_chars_max)]
 Key = tuple[str, str, str, str, int, str]
-"""(tenant, workflow, step, action, 1 if it was refused, the thing or what stands for a sealed one)"""
+"""A row key: (tenant, workflow, step, action, 1 if denied, the resource or a token for an encrypted one)."""
 
 
 class EgressRecord(Struct, frozen=True, array_like=True):
-    """One thing that a step has reached for. Of a tenant. Times are cluster time; `rules`: that have decided last;
-    `problem`: what has refused it instead. That and `thing` may be sealed."""
+    """A step's accesses to one resource (`thing`). The row belongs to a tenant, and times are cluster time.
+
+    `rules` names the policies of the latest decision. `problem` is the reason for a denial that no policy decided.
+    `problem` and `thing` may be encrypted.
+    """
 
     thing: str
     rules: tuple[str, ...]
@@ -52,7 +55,9 @@ class EgressRecord(Struct, frozen=True, array_like=True):
 
 
 class EgressObservation(Struct, frozen=True, array_like=True):
-    """The same as a node tells it, of the attempts since it told last. `mark` stands for the thing in keys."""
+    """The accesses to one resource that a node saw since its last report. `mark` identifies the resource in
+    row keys.
+    """
 
     tenant: Name
     workflow: Name
@@ -69,7 +74,7 @@ class EgressObservation(Struct, frozen=True, array_like=True):
 
 
 class EgressLogRows(Rows[Key, EgressRecord]):
-    """With how many rows each beginning of a key has."""
+    """The egress log table, with a row count for each key prefix."""
 
     __slots__ = ("_prefix_counts",)
 
@@ -78,13 +83,13 @@ class EgressLogRows(Rows[Key, EgressRecord]):
         self._prefix_counts: dict[tuple[object, ...], dict[object, int]] = {}
 
     def load(self, rows: Iterable[tuple[Key, EgressRecord]]) -> None:
-        """See Rows."""
+        """Load the rows and rebuild the prefix counts."""
         super().load(rows)
         for key in self:
             self._count(key, 1)
 
     def record(self, observation: EgressObservation, now: float) -> None:
-        """Once more, or for the first time."""
+        """Add an observation to its row, or create the row if the limits allow."""
         at = now - observation.ago_s
         key: Key = (
             observation.tenant,
@@ -118,16 +123,16 @@ class EgressLogRows(Rows[Key, EgressRecord]):
         self._add(key, row)
 
     def expired_keys(self, now: float) -> list[Key]:
-        """Those that have not been used for too long."""
+        """Return the keys of the rows that have been unused for `RETENTION_S`."""
         return sorted(key for key, row in self.items() if row.last_at < now - RETENTION_S)
 
     def prune(self, now: float) -> None:
-        """Some of them."""
+        """Delete one batch of expired rows."""
         for key in self.expired_keys(now)[:_PRUNED_MAX]:
             self._remove(key)
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that the prefix counts match the rows."""
         again = EgressLogRows()
         again.load(self.items())
         assert again._prefix_counts == self._prefix_counts, "the counts are those of the rows"
@@ -146,7 +151,9 @@ class EgressLogRows(Rows[Key, EgressRecord]):
                 return
 
     def _eviction_candidate(self, prefix: tuple[object, ...]) -> Key:
-        """The row that is missed least, by way of whoever has most. The order of rows in memory has no say."""
+        """Return the least valuable row of the largest owner under a prefix, independent of the row order
+        in memory.
+        """
         while len(prefix) < 5:
             counts = self._prefix_counts[prefix]
             most = max(counts.values())
@@ -181,7 +188,7 @@ EGRESS_LOG: Final = Table(
 
 
 class RecordEgress(InternalCommand, frozen=True, tag=176):
-    """A node has seen its steps reach for these."""
+    """Add a node's observations to the egress log."""
 
     feature_level = LEVEL
     sightings: list[EgressObservation]
@@ -193,7 +200,7 @@ class RecordEgress(InternalCommand, frozen=True, tag=176):
 
 
 class PruneEgressLog(InternalCommand, frozen=True, tag=177):
-    """What has not been used for KEEP_S goes."""
+    """Delete rows that have been unused for `RETENTION_S`."""
 
     feature_level = LEVEL
 

@@ -1,4 +1,7 @@
-"""A use as a rule, and what to do about a refusal. Names are somebody's text: none may end its quotes or line."""
+"""Formats suggested policies and advice on denials.
+
+Names are untrusted input, and are escaped so that they cannot break out of their quotes or line.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from node.worker.broker.access_broker import NODE_REFUSAL_PREFIX
 from node.worker.data_protection.redaction import iter_encoded_forms, iter_secret_parts
 
 NO_PORT: Final = ":*"
-"""Behind a host that was only looked up."""
+"""The suffix of a host that was only resolved, so that its port is unknown."""
 _REDACTED_PREFIX: Final = "[secret "
 _ADVICE_BY_PROBLEM: Final = {
     "localhost addresses are blocked": "start the nodes with --allow-localhost",
@@ -26,7 +29,7 @@ _ADVICE_BY_PROBLEM: Final = {
 
 
 def escape_cedar(text: str) -> str:
-    """As Cedar has it between quotes; fit for a comment, too."""
+    """Escape text for a Cedar string literal or comment."""
     return "".join(
         f"\\{char}" if char in '"\\' else char if char.isprintable() else f"\\u{{{ord(char):x}}}"
         for char in text
@@ -34,14 +37,18 @@ def escape_cedar(text: str) -> str:
 
 
 def principal_clause(who: StepPrincipal, action: StepAction, *, by_step: bool) -> str:
-    """Connections are permitted to a workflow, whose steps may share them; not to all that is sent along."""
+    """Return the principal clause for a step.
+
+    Unless `by_step` is set, `connect` is granted to the whole workflow, because its steps may share connections. It is
+    never granted to all inline workflows.
+    """
     if action == "connect" and not by_step and who.workflow not in ("", INLINE_WORKFLOW.name):
         return f'principal in Workflow::"{escape_cedar(who.workflow)}"'
     return f'principal == Step::"{escape_cedar(str(who))}"'
 
 
 def format_permit(principal: str, action: StepAction, resources: Sequence[str]) -> str:
-    """One rule, in one line."""
+    """Return a one-line `permit` policy."""
     named = [f'{STEP_RESOURCE_TYPES[action]}::"{escape_cedar(resource)}"' for resource in resources]
     prefix = f'permit ({principal}, action == Action::"{action}", resource'
     if len(named) > 1:
@@ -50,14 +57,14 @@ def format_permit(principal: str, action: StepAction, resources: Sequence[str]) 
 
 
 def why_no_policy(action: StepAction, resource: str) -> str:
-    """Why none can be made of it; "": one can."""
+    """Return why no policy can name this resource, or "" if one can."""
     if _REDACTED_PREFIX in resource:
         return "a secret is part of it"
     return "its port is not known" if action == "connect" and resource.endswith(NO_PORT) else ""
 
 
 def suggest_fix(who: StepPrincipal, action: StepAction, resource: str, verdict: AuthorizationDecision) -> str:
-    """What would let a step have what it was refused."""
+    """Return advice on how to allow a denied access."""
     if verdict.problem.startswith(NODE_REFUSAL_PREFIX):
         return suggest_node_fix(verdict.problem)
     if verdict.problem:
@@ -76,7 +83,7 @@ def suggest_fix(who: StepPrincipal, action: StepAction, resource: str, verdict: 
 
 
 def suggest_node_fix(problem: str) -> str:
-    """Of what the node itself has refused."""
+    """Return advice for an access that the node denied regardless of policies."""
     advice = next(
         (advice for words, advice in _ADVICE_BY_PROBLEM.items() if words in problem),
         "it is for whoever runs the node to allow",
@@ -85,7 +92,7 @@ def suggest_node_fix(problem: str) -> str:
 
 
 def redact_secrets(resource: str, secrets: Iterable[tuple[str, Any]]) -> str:
-    """With `[secret NAME]` in the place of each, in whatever case: hosts are written in small letters."""
+    """Replace each secret with `[secret NAME]`. Matching ignores case, because hostnames are lowercased."""
     found = {
         form.lower(): name
         for secret in secrets

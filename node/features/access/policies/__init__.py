@@ -1,3 +1,7 @@
-"""Rules of access in Cedar, and roles that are given for a time."""
+"""Cedar access policies and temporary role grants.
+
+Start with `api.py`. `background.py` authorizes calls on every node, and `impact_analysis.py` tests new policies against
+past calls. Policies are evaluated by `node/authorization/evaluator.py`.
+"""
 
 STABLE_ID = "rules"

@@ -1,4 +1,4 @@
-"""/v1/access/rules, /v1/access/grants and /v1/access/why: finer rights than roles, and roles for a time."""
+"""The /v1/access/rules, /v1/access/grants and /v1/access/why routes: access policies and temporary grants."""
 
 from __future__ import annotations
 
@@ -58,23 +58,29 @@ TAG: Final = "access"
 
 
 class RulesBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/access/rules`. `text`: rules in Cedar, instead of those that there are; "" takes them away. With
-    `if_revision` only those of this revision are replaced; 0: only where there are none."""
+    """Cedar policies that replace the current ones. An empty `text` removes all policies.
+
+    With `if_revision`, the request succeeds only if that is the current revision. Use 0 to require that no policies
+    exist.
+    """
 
     text: Annotated[str, Meta(max_length=rules_bytes_max)]
     if_revision: Annotated[int, Meta(ge=0)] | None = None
 
 
 class PlanBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/access/rules:plan`. `days`: how far back the audit log is looked at."""
+    """The Cedar policies to preview. `days` is how much of the audit log to test them against."""
 
     text: Annotated[str, Meta(max_length=rules_bytes_max)]
     days: Annotated[float, Meta(gt=0, le=366)] = 30.0
 
 
 class GrantBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/access/grants`. `who` is named as approvers are, and is whoever asks without it; `workflows`: only for
-    these."""
+    """A temporary role grant.
+
+    `who` has the same format as an approver's name, and defaults to the caller. `workflows` limits the grant to those
+    workflows.
+    """
 
     role: Annotated[str, Meta(pattern=f"^({'|'.join(ROLES)})$")]
     reason: Annotated[str, Meta(min_length=1, max_length=1000)]
@@ -96,7 +102,7 @@ _BUILT_IN_QUERY: Final = query("built_in", {"enum": ["0", "1"]}, "1: what the ro
     is_dry_run=True,
 )
 async def get_rules(call: Call) -> AnyReply:
-    """The rules of the tenant, as they were written."""
+    """Get the source text of the tenant's access policies."""
     if call.query().flag("built_in"):
         return await _rules_reply(call, ALL, PolicyText(BUILT_IN, 0, 0.0, ""))
     return await _rules_reply(
@@ -114,9 +120,9 @@ async def get_rules(call: Call) -> AnyReply:
     row="rules",
 )
 async def put_rules(call: Call) -> AnyReply:
-    """Replace the rules of the tenant.
+    """Replace the tenant's access policies.
 
-    They count at once on nodes that may vote, and within 5 s on the others.
+    They take effect immediately on voters, and within 5 seconds on other nodes.
     """
     return await _put(call, call.caller.tenant)
 
@@ -139,10 +145,10 @@ async def _put(call: Call, tenant: str) -> AnyReply:
     is_dry_run=True,
 )
 async def plan_rules(call: Call) -> AnyReply:
-    """What would have been decided otherwise by these rules.
+    """Preview which past calls the given policies would decide differently.
 
-    The audit log's calls go through them. Allowed reads are not in it, and of people's groups those of the newest login
-    count.
+    The policies are evaluated against the calls in the audit log, which does not include permitted reads. Each user's
+    groups are taken from their latest login.
     """
     fields = await call.read(PlanBody)
     await validate_policy_text(fields.text)
@@ -192,7 +198,7 @@ async def plan_rules(call: Call) -> AnyReply:
     is_dry_run=True,
 )
 async def get_cluster_rules(call: Call) -> AnyReply:
-    """The rules of all tenants, and of the cluster itself."""
+    """Get the access policies that apply to all tenants and to the cluster itself."""
     call.query()
     return await _rules_reply(call, ALL, await call.call_leader(GetPolicies(ALL)))
 
@@ -207,7 +213,7 @@ async def get_cluster_rules(call: Call) -> AnyReply:
     row="cluster_rules",
 )
 async def put_cluster_rules(call: Call) -> AnyReply:
-    """Replace the rules of all tenants."""
+    """Replace the access policies that apply to all tenants."""
     return await _put(call, ALL)
 
 
@@ -215,7 +221,7 @@ async def _rules_reply(call: Call, owner: str, found: PolicyText) -> Reply:
     rules = () if found.text == BUILT_IN else load_policies(found.text)
     notes: list[str] = []
     if any(rule.step_actions for rule in rules):
-        with suppress(ThaiyyalError):  # the rules are in force, whether or not more can be said of them
+        with suppress(ThaiyyalError):  # The policies are in force even if the notes are unavailable.
             cluster_text = "" if owner == ALL else (await call.call_leader(GetPolicies(ALL))).text
             notes = await asyncio.to_thread(step_policy_notes, [cluster_text, found.text])
             if owner != ALL:
@@ -240,7 +246,7 @@ async def _rules_reply(call: Call, owner: str, found: PolicyText) -> Reply:
     return Reply(as_json(document))
 
 
-# ---- why ---------------------------------------------------------------------------------------------------------
+# ---- explanations ------------------------------------------------------------------------------------------
 
 _RESOURCE_TYPES: Final = {
     "workflow": "Workflow",
@@ -283,9 +289,10 @@ _RESOURCE_TYPES: Final = {
     problems=(400, 403, 503),
 )
 async def explain(call: Call) -> AnyReply:
-    """May somebody do that, and by which rules, role and grants?
+    """Explain whether an action is allowed, and which policies, role and grants decide it.
 
-    Everybody may ask about themselves; about others those who manage access; about a step who may read its workflow.
+    Anyone may check their own access. Checking another user requires permission to manage access. Checking a step
+    requires permission to read its workflow.
     """
     parameters = call.query()
     if "step" in parameters or "thing" in parameters or parameters.get("permission") in STEP_RESOURCE_TYPES:
@@ -294,7 +301,7 @@ async def explain(call: Call) -> AnyReply:
         raise invalid_query("permission", f"must be one of {', '.join(PERMISSION_REQUIREMENTS)}")
     permission = Permission(parameters["permission"])
     if "who" in parameters:
-        with suppress(AgreementNeeded):  # that is for changes
+        with suppress(AgreementNeeded):  # Only changes need approval.
             await call.check(Permission.ACCESS, TENANT)
     given = [
         PolicyResource(kind, parameters[name])
@@ -342,12 +349,12 @@ async def _explain_step(call: Call, parameters: Mapping[str, str]) -> Reply:
 
 
 async def _unknown_names_in_policies(call: Call, text: str) -> list[str]:
-    """Of the names in the tenant's rules about steps: a `forbid` with a slip in one holds nobody back."""
+    """Return warnings for unknown names in step policies, because a `forbid` with a typo blocks nothing."""
     return await _unknown_name_notes(call, await asyncio.to_thread(referenced_steps, text))
 
 
 async def _unknown_name_notes(call: Call, named: dict[str, list[str]]) -> list[str]:
-    """No call fails for want of these notes; a leader of an older release has none."""
+    """Return warnings for unknown workflows and steps. Errors are ignored, as an older leader lacks this query."""
     with suppress(ThaiyyalError):
         return await call.call_leader(FindUnknownPolicyNames(named)) if named else []
     return []
@@ -389,7 +396,7 @@ def _explanation_reply(
     is_dry_run=True,
 )
 async def list_grants(call: Call) -> AnyReply:
-    """Roles that somebody has for a time."""
+    """List temporary role grants."""
     call.query()
     found = await call.call_leader(ListGrants(call.caller.tenant))
     return Reply(as_json({"grants": [_grant_json(each) for each in found]}))
@@ -405,7 +412,7 @@ async def list_grants(call: Call) -> AnyReply:
     resource="Tenant",
 )
 async def grant_role(call: Call) -> AnyReply:
-    """Give a role for a time, or ask for one: then an admin has to agree."""
+    """Grant a temporary role, or request one for an admin to approve."""
     fields = await call.read(GrantBody)
     mutation = GrantRoleRequest(
         call.caller.tenant,
@@ -423,7 +430,7 @@ async def grant_role(call: Call) -> AnyReply:
     "DELETE /v1/access/grants/{id}", "revokeGrant", Permission.ACCESS, {204: None}, problems=UPDATE_PROBLEMS
 )
 async def revoke_grant(call: Call) -> AnyReply:
-    """End it before its time."""
+    """Revoke a temporary grant before it expires."""
     await call.call_leader(RevokeGrantRequest(call.caller.tenant, call.parameters["id"][:200]))
     return Reply(b"", status=204, content_type="")
 

@@ -1,7 +1,7 @@
-"""What every node knows of rules and grants, to judge the calls of its clients.
+"""Authorizes API calls on every node against policies and temporary grants.
 
 A voter uses its replica while that is known to be recent (node/cluster/access_freshness.py). Every other node asks the
-leader and caches the response for `REMEMBER_S`. For a replica read, it asks a replica in its region instead, and uses
+leader and caches the response for `CACHE_TTL_S`. For a replica read, it asks a replica in its region instead, and uses
 that response only for other replica reads.
 """
 
@@ -26,16 +26,16 @@ from node.features.access.policies.queries import LEVEL, AuthorizeCall, HasPolic
 
 CACHE_TTL_S: Final = 5.0
 USAGE_REPORT_INTERVAL_S: Final = 60.0
-"""Which grants are in use is told in one go."""
+"""The interval at which used grants are reported to the leader, in one batch."""
 _CACHED_MAX: Final = 10_000
 
 
 class CallAuthorizationService(BackgroundService):
-    """Implements `node.api.judging.Judging`."""
+    """Authorizes the calls that a node receives. Implements `Judging`."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         rights = node.coordinator.authorizer if node.coordinator is not None else None
         return cls(
             node.call_leader, rights, node.level, node.watch.is_standby, node.watch.has_current_access_data
@@ -49,7 +49,7 @@ class CallAuthorizationService(BackgroundService):
         is_standby: Callable[[], bool] = lambda: False,
         is_current: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`rights`: of the node's replica, if it has one."""
+        """Create the service. `rights` belongs to the node's replica, and is None if the node has none."""
         self._call_leader = call_leader
         self._rights = rights
         self._level = level
@@ -65,16 +65,16 @@ class CallAuthorizationService(BackgroundService):
         return not self._is_standby() and (self._is_current() or is_irrevocable(caller))
 
     def are_given(self, caller: Caller) -> bool | None:
-        """See Judging."""
+        """Return whether the caller's tenant has policies or grants, or None if the leader must be asked."""
         if self._rights is not None and self._may_use_replica(caller):
             return self._rights.has_rules_or_grants(caller.tenant)
-        if 1 < self._level() < LEVEL:  # a leader has said so, and may not know the question
+        if 1 < self._level() < LEVEL:  # The leader may be too old to understand the query.
             return False
         cached = self._has_policies_cache.get((caller.tenant, allows_local_reads()))
         return cached[0] if cached is not None and cached[1] > self._loop.time() else None
 
     async def learn(self, tenant: str) -> bool:
-        """See Judging."""
+        """Fetch and cache whether the tenant has policies or grants."""
         given = await self._call_leader(HasPoliciesOrGrants(tenant))
         if len(self._has_policies_cache) >= _CACHED_MAX:
             self._has_policies_cache.clear()
@@ -82,7 +82,7 @@ class CallAuthorizationService(BackgroundService):
         return given
 
     def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:
-        """See Judging."""
+        """Return whether the local replica is already known to permit the call."""
         return (
             self._rights is not None
             and self._may_use_replica(caller)
@@ -92,7 +92,7 @@ class CallAuthorizationService(BackgroundService):
     async def verdict(
         self, caller: Caller, permission: Permission, thing: PolicyResource
     ) -> AuthorizationDecision:
-        """See Judging."""
+        """Return the authorization decision from the local replica, the cache or the leader."""
         if self._rights is not None and self._may_use_replica(caller):
             return self._rights.verdict(caller, permission, thing)
         key = caller_cache_key(caller), permission, thing, allows_local_reads()
@@ -106,13 +106,13 @@ class CallAuthorizationService(BackgroundService):
         return verdict
 
     async def run(self) -> None:
-        """See Part."""
+        """Periodically report grant usage, until cancelled."""
         while True:
             await asyncio.sleep(USAGE_REPORT_INTERVAL_S)
             await self.report_grant_usage()
 
     async def report_grant_usage(self) -> None:
-        """What the leader does not hear of now it does when they are used again."""
+        """Report used grants to the leader. Errors are ignored, because their next use is reported again."""
         used = self._rights.take_used_grants() if self._rights is not None else []
         if used:
             with suppress(ThaiyyalError):

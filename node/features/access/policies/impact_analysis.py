@@ -1,4 +1,4 @@
-"""What was called of late, as the audit log has it: new rules are tried on it before they count."""
+"""Tests new policies against recent calls from the audit log, before they take effect."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 _SCANNED_MAX: Final = 200_000
-"""Records: half a second of the leader's time, in slices."""
+"""The maximum number of records to scan. They take about half a second of the leader's time, in slices."""
 _SLICE: Final = 1_000
 _KINDS_MAX: Final = 5_000
 _SHOWN_MAX: Final = 500
@@ -34,7 +34,7 @@ _EXECUTION: Final = re.compile(r"[0-9a-f]{26}")
 
 
 class PastCall(Struct, frozen=True, array_like=True):
-    """Equal calls, `count` of them. `workflow`: of the execution that it was about, or that was started."""
+    """A group of `count` identical calls. `workflow` is that of the execution that they targeted or started."""
 
     who: str
     how: str
@@ -46,12 +46,12 @@ class PastCall(Struct, frozen=True, array_like=True):
     was_refused: bool
     count: int
     last_at: float
-    signers: tuple[str, ...] | None = None  # of a workflow that was registered
+    signers: tuple[str, ...] | None = None  # Set for workflow registrations.
     intervenes: bool = False
 
 
 class PastCallHistory(Struct, frozen=True, array_like=True):
-    """`since`: as far back as was looked. `groups`: of callers of whom they are known."""
+    """The calls found by a scan that reached back to `since`. `groups` holds the callers' groups, where known."""
 
     calls: list[PastCall]
     since: float
@@ -60,7 +60,7 @@ class PastCallHistory(Struct, frozen=True, array_like=True):
 
 
 async def read_past_calls(leader: Coordinator, tenant: str, since: float) -> PastCallHistory:
-    """Of a tenant."""
+    """Return a tenant's calls since the given time, with identical calls grouped."""
     await leader.audit_log.head()
     counts: dict[tuple[Any, ...], list[float]] = {}
     record_filter = AuditRecordFilter(tenant=tenant, since_ms=since * 1000)
@@ -69,7 +69,7 @@ async def read_past_calls(leader: Coordinator, tenant: str, since: float) -> Pas
         texts, more = await leader.audit_log.newest(record_filter, below=below, limit=_SLICE)
         for record in map(record_of, texts):
             scanned, reached = scanned + 1, record.at / 1000
-            if record.how == "step":  # no call: what steps use is kept apart
+            if record.how == "step":  # Not an API call. The egress log covers steps.
                 continue
             workflow = (
                 record.about.partition(" for ")[0] if record.action.startswith("startExecution") else None
@@ -112,7 +112,7 @@ def _signers_in(record: AuditRecord) -> tuple[str, ...] | None:
 
 
 async def _with_workflow(leader: Coordinator, tenant: str, call: PastCall) -> PastCall:
-    """What was done to an execution was done to its workflow."""
+    """Add the workflow to a call that targeted an execution, because policies apply to the workflow."""
     id = call.target.partition(" ")[0]
     if call.workflow is not None or not _EXECUTION.fullmatch(id):
         return call
@@ -126,7 +126,7 @@ async def _with_workflow(leader: Coordinator, tenant: str, call: PastCall) -> Pa
 
 
 class ChangedAuthorization(Struct, frozen=True):
-    """Calls that the new rules decide otherwise."""
+    """A group of calls that the new policies decide differently."""
 
     call: PastCall
     thing: PolicyResource
@@ -142,7 +142,10 @@ def find_changed_decisions(
     after: Iterable[str],
     now: float,
 ) -> list[ChangedAuthorization]:
-    """`before` and `after`: texts of rules. Those that would be refused come first, the most frequent before others."""
+    """Return the calls that the policy texts `before` and `after` decide differently.
+
+    Calls that would not be allowed come first, and within each part the most frequent.
+    """
     by_name = {route.name: route for route in routes}
     old, new = PolicyEvaluator(before), PolicyEvaluator(after)
     found = []

@@ -1,4 +1,4 @@
-"""Rules, what they decide, and roles for a time."""
+"""OpenAPI schemas for access policies, authorization decisions and temporary grants."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What nodes ask the leader about rules and grants."""
+"""Leader requests for access policies and temporary grants."""
 
 from __future__ import annotations
 
@@ -47,16 +47,16 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 LEVEL: Final = 5
-"""The feature level below which there are neither rules nor grants."""
+"""The feature level that policies and grants require."""
 STEPS_LEVEL: Final = 7
-"""Nodes below it would let steps do what rules about them forbid."""
+"""The feature level that step policies require. Older nodes would not enforce them."""
 GRANT_S_MAX: Final = 30 * 86400.0
 LOOKED_UP_MAX: Final = 100
-"""Workflows of one text: each takes a decision by the rules, on the leader's loop."""
+"""The maximum number of workflows looked up per policy text. Each costs a policy evaluation on the leader's loop."""
 
 
 class HasPoliciesOrGrants(Query[bool], frozen=True, tag=1):
-    """Has this tenant any rules or grants?"""
+    """Return whether a tenant has any policies or grants."""
 
     method = "engine.rights"
     asked_by = "any node"
@@ -68,7 +68,7 @@ class HasPoliciesOrGrants(Query[bool], frozen=True, tag=1):
 
 
 class AuthorizeCall(Query[AuthorizationDecision], frozen=True, tag=2):
-    """May whoever asks do that?"""
+    """Decide whether the current caller has a permission on a resource."""
 
     method = "engine.rights"
     asked_by = "any node"
@@ -86,7 +86,7 @@ class AuthorizeCall(Query[AuthorizationDecision], frozen=True, tag=2):
 
 
 class GetPolicies(Query[PolicyText], frozen=True, tag=3):
-    """Of a tenant, or of `*`. Without any it is an empty text of revision 0."""
+    """Get the policies of a tenant or of `*`. If there are none, the result is an empty text with revision 0."""
 
     method = "engine.rights"
     asked_by = "any node"
@@ -97,9 +97,11 @@ class GetPolicies(Query[PolicyText], frozen=True, tag=3):
 
 
 class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
-    """Instead of those that there are. `if_revision`: only of these. Raises RequestInvalid, Conflict, and
-    AgreementNeeded where a rule that asks for an agreement would change. `outside`: there are logins that nobody in the
-    cluster can make."""
+    """Replace a tenant's policies, optionally only if their revision is `if_revision`.
+
+    `outside` means that external logins exist, which nobody in the cluster can create. Raises `RequestInvalid` or
+    `Conflict`, and `AgreementNeeded` if a policy that requires approval would change.
+    """
 
     feature_level = LEVEL
     asked_by = "any node"
@@ -116,9 +118,8 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
         known = leader.state.rights.texts.get(self.tenant) or PolicyText("", 0, 0.0, "")
         if known.text == self.text:
             return known
-        leader.authorizer.check_without_urgent_grants(
-            CLUSTER if self.tenant == ALL else TENANT
-        )  # which the node has not asked
+        # The calling node has not checked this.
+        leader.authorizer.check_without_urgent_grants(CLUSTER if self.tenant == ALL else TENANT)
         revision = known.revision if self.if_revision is None else self.if_revision
         texts = leader.state.rights.texts
         cluster_texts = [texts[ALL].text] if self.tenant != ALL and ALL in texts else []
@@ -134,7 +135,9 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
 
 
 async def validate_policy_text(text: str) -> tuple[AccessPolicy, ...]:
-    """In a thread: the leader has to be heard meanwhile. Raises RequestInvalid, with each place."""
+    """Parse policies in a thread, so that the leader stays responsive. Raises `RequestInvalid` with error
+    locations.
+    """
     try:
         return await asyncio.to_thread(parse_policies, text)
     except PoliciesInvalid as error:
@@ -143,7 +146,7 @@ async def validate_policy_text(text: str) -> tuple[AccessPolicy, ...]:
 
 
 def _check_level(leader: Coordinator, policies: tuple[AccessPolicy, ...]) -> None:
-    """Raises Conflict, Unavailable."""
+    """Raise `Conflict` or `Unavailable` if a policy needs a feature level that the cluster lacks."""
     for rule in policies:
         if '"attr": "intervention"' in rule.canonical_json or '"attr": "parent"' in rule.canonical_json:
             what, level = "reads context.intervention or context.parent", LEVEL_0_23
@@ -162,8 +165,11 @@ def _check_level(leader: Coordinator, policies: tuple[AccessPolicy, ...]) -> Non
 def _check_approval_policy_changes(
     cluster_texts: list[str], before: str, policies: tuple[AccessPolicy, ...], resource: PolicyResource
 ) -> None:
-    """A rule that asks for an agreement is changed or taken away with that alone: else who may change rules would lift
-    it for a minute. `above`: texts whose rules stand before these, and may have their names."""
+    """Require a policy's own approval for changing or removing it.
+
+    Otherwise, anyone who may edit policies could briefly lift the requirement. The policies in `cluster_texts` come
+    first and may use the same names.
+    """
     caller = current_caller()
     if caller is None or caller.method == RECOVERY:
         return
@@ -183,7 +189,7 @@ def _check_approval_policy_changes(
 def _check_temporary_author(
     leader: Coordinator, before: str, policies: tuple[AccessPolicy, ...], resource: PolicyResource
 ) -> None:
-    """A permit outlasts the role by which it is put: who has that for a time needs an admin, as for a longer one."""
+    """Require an admin's approval if a caller with a temporary role adds a `permit`, which would outlast the role."""
     caller = current_caller()
     if (
         caller is None
@@ -203,7 +209,7 @@ def _check_temporary_author(
 async def _check_approvers_exist(
     leader: Coordinator, tenant: str, text: str, policies: tuple[AccessPolicy, ...]
 ) -> None:
-    """Where all logins are the cluster's own: new rules are refused whose agreement nobody could give."""
+    """Reject new policies that need an approval that nobody could give in a cluster without external logins."""
     known = leader.state.rights.texts.get(tenant)
     meanings = {rule.canonical_json for rule in load_policies(known.text if known is not None else "")}
     new = {
@@ -228,7 +234,7 @@ async def _check_approvers_exist(
 
 
 def _policies_gating_admins(text: str, now: float) -> set[str]:
-    """The rules that hold some call of any admin."""
+    """Return the names of the policies that require approval for some call of an arbitrary admin."""
     evaluator = PolicyEvaluator([text])
     admin = Caller("token:", "", ROLES[-1], "token", everywhere=True, login_at=now)
     resources = {
@@ -248,7 +254,7 @@ def _policies_gating_admins(text: str, now: float) -> set[str]:
 
 
 def _check_no_lockout(leader: Coordinator, tenant: str, text: str) -> None:
-    """Rules under which whoever writes them could not change them again might leave nobody who can."""
+    """Reject policies that would stop their author from changing them again, as they might lock everyone out."""
     caller = current_caller()
     if caller is None or not text.strip():
         return
@@ -274,8 +280,10 @@ def _check_no_lockout(leader: Coordinator, tenant: str, text: str) -> None:
 
 
 class FindUnknownPolicyNames(Query[list[str]], frozen=True, tag=7):
-    """Notes on the workflows and steps that there are not, of these: workflow -> ids of steps. Nothing is told of one
-    that the caller may not read."""
+    """Return warnings for workflows and steps that do not exist. `named` maps workflow IDs to step IDs.
+
+    Workflows that the caller may not read are skipped.
+    """
 
     method = "engine.rights"
     asked_by = "any node"
@@ -307,7 +315,7 @@ class FindUnknownPolicyNames(Query[list[str]], frozen=True, tag=7):
 
 
 class GetPastCalls(Query[PastCallHistory], frozen=True, tag=6):
-    """Calls of a tenant since then (Unix seconds)."""
+    """Get a tenant's calls since the given Unix time."""
 
     method = "engine.rights"
     asked_by = "any node"
@@ -322,14 +330,14 @@ class GetPastCalls(Query[PastCallHistory], frozen=True, tag=6):
 
 
 class GrantView(Struct, frozen=True, array_like=True):
-    """A role for a time, with its id."""
+    """A temporary grant with its ID."""
 
     id: str
     grant: TemporaryGrant
 
 
 class ListGrants(Query[list[GrantView]], frozen=True, tag=4):
-    """Those of a tenant that are not over, the ones that end first before the others."""
+    """List a tenant's unexpired grants, earliest expiry first."""
 
     method = "engine.rights"
     asked_by = "any node"
@@ -346,7 +354,10 @@ class ListGrants(Query[list[GrantView]], frozen=True, tag=4):
 
 
 class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
-    """`who`: "" is whoever asks. Who may not give it himself asks for it: an admin agrees. Raises AgreementNeeded."""
+    """Grant a temporary role to `who`, or to the caller if that is empty.
+
+    Raises `AgreementNeeded` if the caller may not grant it without approval.
+    """
 
     feature_level = LEVEL
     asked_by = "any node"
@@ -377,8 +388,10 @@ class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
         return GrantView(self.id, stored)
 
     def _check_approved(self, leader: Coordinator, caller: Caller, until: float) -> None:
-        """Nobody gives alone more than they have, or for longer. What rules ask of an admin who gives a role, they ask
-        here, too."""
+        """Require approval if the grant exceeds the caller's own role or outlasts it.
+
+        The approvals that policies would require of an admin who grants a role also apply.
+        """
         rights = leader.authorizer
         own, ends = rights.highest_grantable_role(caller)
         may_give = rights.verdict(caller, Permission.ACCESS, TENANT).answer != "no"
@@ -392,8 +405,10 @@ class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
 
 
 def _is_granted_by_cluster_admin(leader: Coordinator, caller: Caller) -> bool:
-    """Is it an admin of the cluster who gives a role, or are all who have agreed to it? One of a tenant could else make
-    somebody who looks after all tenants their admin."""
+    """Return whether the grantor, or every approver, is a cluster admin.
+
+    Without this check, a tenant's admin could promote a user with a cluster-wide role to admin of all tenants.
+    """
     if leader.authorizer.verdict(caller, Permission.CLUSTER_ADMIN, CLUSTER).answer == "yes":
         return True
     request = leader.state.requests.get((caller.tenant, caller.carries))
@@ -401,7 +416,7 @@ def _is_granted_by_cluster_admin(leader: Coordinator, caller: Caller) -> bool:
 
 
 class RevokeGrantRequest(Mutation[None], frozen=True, tag=145):
-    """End a grant. Raises NotFound."""
+    """Revoke a grant. Raises `NotFound`."""
 
     feature_level = LEVEL
     asked_by = "any node"
@@ -417,7 +432,7 @@ class RevokeGrantRequest(Mutation[None], frozen=True, tag=145):
 
 
 class ReportGrantUsage(Mutation[None], frozen=True, tag=162):
-    """Those who have these grants, each as (tenant, id), have called something."""
+    """Report that the holders of these grants, given as (tenant, id), have made calls."""
 
     asked_by = "any node"
     grants: list[tuple[str, str]]
@@ -426,11 +441,11 @@ class ReportGrantUsage(Mutation[None], frozen=True, tag=162):
         await leader.propose(commands.RecordGrantUsage(self.grants), size=100 * len(self.grants))
 
 
-# ---- why ---------------------------------------------------------------------------------------------------------
+# ---- explanations ------------------------------------------------------------------------------------------
 
 
 class AuthorizationExplanation(Struct, frozen=True, array_like=True):
-    """What somebody may do, and by what."""
+    """An authorization decision, with the role and grants that it is based on."""
 
     who: str
     role: str
@@ -444,8 +459,11 @@ def _suspension_note(kind: str, id: str) -> str:
 
 
 class ExplainAuthorization(Query[AuthorizationExplanation], frozen=True, tag=5):
-    """`who`: as approvers are named; "": whoever asks. Of people who log in by an issuer the leader knows role and
-    groups of the last login that it has heard of; those that are given count instead. Raises NotFound."""
+    """Explain an authorization decision for `who`, or for the caller if that is empty. Raises `NotFound`.
+
+    `who` has the same format as an approver's name. For SSO users, the leader uses the role and groups of their last
+    known login, unless `role` or `groups` overrides them.
+    """
 
     method = "engine.rights"
     asked_by = "any node"
@@ -467,7 +485,7 @@ class ExplainAuthorization(Query[AuthorizationExplanation], frozen=True, tag=5):
             return AuthorizationExplanation(
                 caller.subject, "", AuthorizationDecision("no"), [], [_suspension_note("token", token.id)]
             )
-        if self.signers or self.thing.kind == "Workflow":  # to write a workflow is to register it
+        if self.signers or self.thing.kind == "Workflow":  # Writing a workflow means registering it.
             caller = replace(caller, signers=self.signers)
         verdict = leader.authorizer.verdict(caller, self.permission, self.thing)
         if self.intervenes and verdict.answer != "no":
@@ -519,7 +537,7 @@ class ExplainAuthorization(Query[AuthorizationExplanation], frozen=True, tag=5):
         known = replace(known, subject=self.who if between else f"jwt:{self.who}")
         login = leader.authorizer.logins.get(known.subject)
         role, everywhere = role_in(login.roles, self.tenant) if login is not None else ("", False)
-        if login is None or not role:  # nothing is told of people of other tenants
+        if login is None or not role:  # Reveal nothing about users of other tenants.
             return known
         return replace(
             known, role=self.role or role, everywhere=everywhere, groups=self.groups or login.groups

@@ -1,4 +1,4 @@
-"""Commands that change rules and grants. Their tables are the coordinator's, which judges by them."""
+"""Commands that change policies and grants. The tables belong to the coordinator, which uses them to authorize."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 
 
 class PutPolicies(Command, frozen=True, tag=140):
-    """The rules of a tenant, instead of those with this revision (0: there were none). An empty text: no rules."""
+    """Replace a tenant's policies if they are at `revision` (0 if there are none). An empty text removes them."""
 
     feature_level = 5
     tenant: str
@@ -24,7 +24,7 @@ class PutPolicies(Command, frozen=True, tag=140):
 
 
 class PutGrant(Command, frozen=True, tag=141):
-    """Give somebody a role for a time."""
+    """Grant a temporary role."""
 
     feature_level = 5
     tenant: str
@@ -43,7 +43,7 @@ class PutGrant(Command, frozen=True, tag=141):
 
 
 class RevokeGrant(Command, frozen=True, tag=142):
-    """It is over before its time."""
+    """End a grant before it expires."""
 
     feature_level = 5
     tenant: str
@@ -57,7 +57,7 @@ class RevokeGrant(Command, frozen=True, tag=142):
 
 
 class RecordGrantUsage(InternalCommand, frozen=True, tag=162):
-    """Those who have these, each as (tenant, id), have called something of late."""
+    """Record that the holders of these grants, given as (tenant, id), have recently made calls."""
 
     feature_level = 5
     grants: list[tuple[str, str]]

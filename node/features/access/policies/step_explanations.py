@@ -1,4 +1,4 @@
-"""Rules about steps, told to people: may this step do that, and what does a text mean for all of them? Pure."""
+"""Explains step policies to users: single decisions, and the overall effect of a policy text. Does no I/O."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ _NO_SANDBOX_NOTE: Final = (
 
 
 class StepDecisionExplanation(NamedTuple):
-    """`notes`: what else decides, or may surprise."""
+    """A decision, with notes on other conditions that apply and on surprising effects."""
 
     verdict: AuthorizationDecision
     notes: list[str]
 
 
 def parse_step_name(tenant: str, text: str) -> StepPrincipal:
-    """Of `WORKFLOW/STEP_ID`, as rules and refusals have it. Raises ValueError."""
+    """Parse `WORKFLOW/STEP_ID`, the format used in policies and denials. Raises `ValueError`."""
     workflow, _, step = text.partition("/")
     if not workflow or not step:
         raise ValueError("is WORKFLOW/STEP_ID, as refund/pay_out")
@@ -47,7 +47,7 @@ def parse_step_name(tenant: str, text: str) -> StepPrincipal:
 
 
 def referenced_steps(text: str) -> dict[str, list[str]]:
-    """The workflows that the rules about steps name, each with those of its steps that they name."""
+    """Return the workflows that the step policies name, each with its named steps."""
     found: dict[str, set[str]] = {}
     for policy in filter(is_step_policy, merge_policies([text]).values()):
         for kind, id in entities_in(policy):
@@ -58,7 +58,7 @@ def referenced_steps(text: str) -> dict[str, list[str]]:
 
 
 def parse_step_resource(action: StepAction, text: str) -> str:
-    """As rules spell it. Raises ValueError."""
+    """Return a resource name in the canonical form that policies use. Raises `ValueError`."""
     if action == "connect":
         try:
             return normalize_endpoint("" if "://" in text else text)
@@ -74,7 +74,9 @@ def parse_step_resource(action: StepAction, text: str) -> str:
 def explain_step(
     texts: Sequence[str], principal: StepPrincipal, action: StepAction, resource: str
 ) -> StepDecisionExplanation:
-    """No name is looked up: one that may be public is taken for it."""
+    """Explain whether a step may use a resource. Without a DNS lookup, a host that could be public counts
+    as public.
+    """
     if action == "identity" and resource != CERTIFICATE_AUDIENCE and (reason := audience_error(resource)):
         return StepDecisionExplanation(AuthorizationDecision("no"), [reason])
     evaluator = StepPolicyEvaluator(texts) if texts else None
@@ -118,7 +120,7 @@ def _may_be_public(endpoint: str) -> bool:
 
 
 def step_policy_notes(texts: Sequence[str]) -> list[str]:
-    """What rules that hold together mean for steps, beyond what each of them says."""
+    """Return notes on the combined effect of the policies on steps, beyond what each one states."""
     policies = {name: each for name, each in merge_policies(texts).items() if is_step_policy(each)}
     restricted = {action for each in policies.values() for action in actions_of(each)}
     permits = {name: each for name, each in policies.items() if each["effect"] == "permit"}

@@ -1,3 +1,6 @@
-"""Reviews of access: who may do what, and somebody's word for each, to keep it or to take it away."""
+"""Access reviews: list who has access, and record a decision to keep or revoke each entry.
+
+Start with `entries.py`, which builds the list. `api.py` carries out the decisions.
+"""
 
 STABLE_ID = "access_reviews"

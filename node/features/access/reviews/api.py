@@ -1,5 +1,7 @@
-"""/v1/access/review. Access is taken away by the calls that anybody would make for that, with their guards and their
-records."""
+"""The /v1/access/review routes.
+
+Access is revoked through the regular API calls, so their authorization checks and audit records apply.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +48,7 @@ _Ids = Annotated[list[Annotated[str, Meta(max_length=300)]], Meta(max_length=100
 
 
 class ReviewBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/access/review`: ids of entries."""
+    """The IDs of the review entries whose access to keep and to revoke."""
 
     keep: _Ids = []
     take_away: _Ids = []
@@ -62,7 +64,7 @@ class ReviewBody(Struct, frozen=True, forbid_unknown_fields=True):
     is_dry_run=True,
 )
 async def list_review(call: Call) -> AnyReply:
-    """Who may do what in the tenant, each with the last use and the last review."""
+    """List everyone with access to the tenant, with their permissions, last use and last review."""
     query = call.query()
     _check_feature_level(call)
     found = await call.call_leader(
@@ -87,10 +89,11 @@ async def list_review(call: Call) -> AnyReply:
     problems=VALIDATED_UPDATE_PROBLEMS,
 )
 async def answer_review(call: Call) -> AnyReply:
-    """Keep entries, and take others away; each answer is a record of the audit log.
+    """Keep or revoke the access of review entries.
 
-    A token is revoked, a role ends, a signer's keys go, and a person gets a rule that forbids them everything. After a
-    problem the answers before it count, and all may be sent again.
+    Each decision is recorded in the audit log. Revoking an entry revokes the token, ends the grant, removes the
+    signer's keys, or adds a policy that denies the person everything. If the request fails, the decisions before the
+    failure stay in effect, and you can safely resend all of them.
     """
     fields = await call.read(ReviewBody)
     keep, take_away = list(dict.fromkeys(fields.keep)), list(dict.fromkeys(fields.take_away))
@@ -118,9 +121,8 @@ async def _revocation_call(call: Call, entry: AccessReviewEntry) -> CapturedCall
         name = entry.id if entry.kind == "grant" else entry.id.partition(":")[2]
         return CapturedCall("", "DELETE", f"/v1/access/{collection}/{quote(name, safe='')}", "", b"")
     rules = await call.call_leader(GetPoliciesForReview(entry.tenant))
-    name = sha256(f"{rules.revision} {entry.id}".encode()).hexdigest()[
-        :12
-    ]  # an earlier one may be there, edited
+    # An edited earlier policy for this entry may still exist.
+    name = sha256(f"{rules.revision} {entry.id}".encode()).hexdigest()[:12]
     text = f'{rules.text.rstrip()}\n\n@id("taken away {name}")\n{deny_all_policy(entry.id)}\n'.lstrip("\n")
     path = "/v1/cluster/rules" if entry.tenant == ALL else "/v1/access/rules"
     return CapturedCall(
@@ -129,8 +131,8 @@ async def _revocation_call(call: Call, entry: AccessReviewEntry) -> CapturedCall
 
 
 def _check_feature_level(call: Call) -> None:
-    """An earlier leader could not read what it is asked. Raises Conflict."""
-    if 1 < call.node.level() < LEVEL:  # 1: no leader has told it yet
+    """Raise `Conflict` if the leader may be too old to understand review requests."""
+    if 1 < call.node.level() < LEVEL:  # Level 1 means not yet known.
         raise Conflict(f"reviews need feature level {LEVEL} of the cluster: upgrade all its members first")
 
 

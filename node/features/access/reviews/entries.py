@@ -1,4 +1,4 @@
-"""What a review asks about: API tokens, roles for a time, people, and names that sign workflows. At the leader."""
+"""Lists the entries of an access review on the leader: API tokens, temporary grants, people and workflow signers."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ _METHODS: Final = {"jwt": "jwt", "cert": "certificate"}
 
 
 class AccessReviewEntry(Struct, frozen=True, array_like=True):
-    """`tenant` ALL: it holds for all. Times are cluster time, 0: never. `may` is filled for a page of a list."""
+    """One holder of access. `tenant` is `ALL` if the access applies to all tenants.
+
+    Times are cluster time, and 0 means never. The permissions in `may` are filled in only for a listed page.
+    """
 
     id: str
     kind: ReviewEntryKind
@@ -43,14 +46,17 @@ class AccessReviewEntry(Struct, frozen=True, array_like=True):
 
     @property
     def audit_summary(self) -> str:
-        """For the audit log."""
+        """A short description of the access, for the audit record."""
         return f"{self.role} for {self.who}" if self.kind == "grant" else self.role or self.kind
 
 
 async def list_review_entries(leader: Coordinator, caller: Caller) -> tuple[list[AccessReviewEntry], bool]:
-    """(those of the caller's tenant by id, were all people searched for?). For an admin of all tenants also those that
-    hold in all."""
-    is_cluster_admin = caller.everywhere and permits(caller, Permission.ACCESS)  # not by a role in one tenant
+    """Return the entries of the caller's tenant, sorted by ID, and whether the search for people was complete.
+
+    An admin of all tenants also gets the entries that apply to all tenants.
+    """
+    # A role in one tenant is not enough.
+    is_cluster_admin = caller.everywhere and permits(caller, Permission.ACCESS)
     people, is_complete = await find_external_users(leader, caller.tenant, with_cluster=is_cluster_admin)
     tenants = (caller.tenant, ALL) if is_cluster_admin else (caller.tenant,)
     blocked = {
@@ -88,12 +94,15 @@ async def list_review_entries(leader: Coordinator, caller: Caller) -> tuple[list
 
 
 def last_decision(leader: Coordinator, entry: AccessReviewEntry) -> AccessReviewDecision | None:
-    """None: nobody has reviewed it."""
+    """Return the entry's latest review decision, or None if it was never reviewed."""
     return REVIEW_DECISIONS.of(leader.state).get((entry.tenant, entry.id))
 
 
 def effective_permissions(leader: Coordinator, entry: AccessReviewEntry, reviewer: Caller) -> tuple[str, ...]:
-    """What its holder may do to something in the tenant, rules counted, if they called from where `asks` does."""
+    """Return the permissions that the entry's holder has on at least one resource in the tenant.
+
+    Policies are evaluated as if the holder called from the reviewer's IP address.
+    """
     if entry.kind == "signer":
         return ("workflows:sign",)
     kind = entry.id.partition(":")[0]
@@ -113,15 +122,17 @@ def effective_permissions(leader: Coordinator, entry: AccessReviewEntry, reviewe
 
 
 def deny_all_policy(subject: str) -> str:
-    """By which a login from outside may do nothing, whatever its issuer says."""
+    """Return a Cedar policy that denies an external login everything, whatever its identity provider grants."""
     kind, _, name = subject.partition(":")
-    who = json.dumps(name, ensure_ascii=False)  # a subject is printable: Cedar escapes the rest alike
+    who = json.dumps(name, ensure_ascii=False)  # For printable text, JSON and Cedar use the same escapes.
     return f'forbid (principal == User::{who}, action, resource) when {{ principal.login == "{_METHODS[kind]}" }};'
 
 
 def _blocked_subjects(texts: tuple[str, ...]) -> set[str]:
-    """The subjects against which such a rule is in force, however it is laid out: not as a remark, nor with an
-    agreement that lifts it."""
+    """Return the subjects for which a `deny_all_policy` is in force, whatever its formatting.
+
+    A policy does not count if it is commented out or an approval can override it.
+    """
     found = set()
     for rule in (rule for text in texts for rule in load_policies(text) if rule.agreement is None):
         policy = _without_annotations(json.loads(rule.canonical_json))

@@ -1,5 +1,8 @@
-"""Who has come with a login from outside the cluster. Nobody can ask an issuer, or a CA, whom it would let in: these
-are the people that the leader has seen, and those that the audit log names."""
+"""Finds the users who have logged in with an external identity.
+
+An identity provider or CA cannot be asked whom it would admit, so the result has only the users that the leader has
+seen or the audit log names.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +21,13 @@ if TYPE_CHECKING:
 LOOKBACK_S: Final = 366 * 86_400.0
 users_max: Final = 10_000
 _SEARCH_S: Final = 0.5
-"""For each search of the log, newest first; a list says when one has not come to its end."""
+"""The time limit of each search of the log, newest records first. The result shows if a search was cut short."""
 _LOGINS: Final = frozenset({"useLogin", "finishDeviceLogin", "finishBrowserLogin"})
 _PAGE: Final = 500
 
 
 class ExternalUser(NamedTuple):
-    """`tenant`: ALL where the role is known to hold everywhere. `role` "": no record tells it."""
+    """A user's known access. `tenant` is `ALL` if the role applies to all tenants, and `role` is "" if unknown."""
 
     tenant: str
     role: str
@@ -35,15 +38,17 @@ class ExternalUser(NamedTuple):
 async def find_external_users(
     leader: Coordinator, tenant: str, *, with_cluster: bool
 ) -> tuple[dict[str, ExternalUser], bool]:
-    """(by subject, was the whole year searched?). `with_cluster`: also those whose role holds for all tenants."""
+    """Return the users by subject, and whether the whole year was searched.
+
+    `with_cluster` includes the users whose role applies to all tenants.
+    """
     head, clock = await leader.audit_log.head(), asyncio.get_running_loop().time
     since_ms = max(leader.cluster_clock.now() - LOOKBACK_S, 0.0) * 1000
     searches = [
         AuditRecordFilter(tenant=tenant, who=kind, since_ms=since_ms) for kind in EXTERNAL_LOGIN_PREFIXES
     ]
-    searches.append(
-        AuditRecordFilter(tenant=tenant, actions=_LOGINS, since_ms=since_ms)
-    )  # a busy program hides none of them
+    # A separate search, so that a busy client cannot crowd out logins.
+    searches.append(AuditRecordFilter(tenant=tenant, actions=_LOGINS, since_ms=since_ms))
     if with_cluster:
         searches.append(AuditRecordFilter(tenant=CLUSTER, who=EXTERNAL_LOGIN_PREFIXES[0], since_ms=since_ms))
     found: dict[str, ExternalUser] = {}

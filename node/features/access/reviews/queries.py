@@ -1,4 +1,4 @@
-"""What nodes ask the leader for a review: only those that may vote, as for API tokens."""
+"""Leader requests for access reviews. As with API tokens, only voters may send them."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ if TYPE_CHECKING:
 
 
 class AccessReviewPage(Struct, frozen=True, array_like=True):
-    """`is_whole`: see `entries_of`. `other_tenants`: that have tokens, roles or rules, for who may look there."""
+    """A page of review entries. `is_whole` is whether the search for people was complete.
+
+    `other_tenants` lists those with tokens, grants or policies, if the caller has access to all tenants.
+    """
 
     entries: list[AccessReviewEntry]
     cursor: str | None
@@ -35,7 +38,7 @@ class AccessReviewPage(Struct, frozen=True, array_like=True):
 
 
 class ListReviewEntries(Query[AccessReviewPage], frozen=True, tag=1):
-    """Those behind an id."""
+    """List the entries whose ID sorts after `after`."""
 
     method = "engine.reviews"
     after: str
@@ -45,7 +48,8 @@ class ListReviewEntries(Query[AccessReviewPage], frozen=True, tag=1):
         caller, clock = _caller(), asyncio.get_running_loop().time
         entries, is_complete = await list_review_entries(leader, caller)
         entries = [entry for entry in entries if entry.id > self.after]
-        page, deadline = list[AccessReviewEntry](), clock() + 2.0  # under many rules each takes a while
+        # Entries are slow to evaluate under many policies.
+        page, deadline = list[AccessReviewEntry](), clock() + 2.0
         for entry in entries[: self.limit]:
             page.append(
                 replace(
@@ -62,8 +66,10 @@ class ListReviewEntries(Query[AccessReviewPage], frozen=True, tag=1):
 
 
 class FindReviewEntries(Query[list[AccessReviewEntry]], frozen=True, tag=2):
-    """Those with these ids. One of `take_away` that a review has taken already is left out. Raises NotFound,
-    Forbidden."""
+    """Get entries by ID, omitting those in `take_away` that a review has already revoked.
+
+    Raises `NotFound` or `Forbidden`.
+    """
 
     method = "engine.reviews"
     keep: list[str]
@@ -84,7 +90,7 @@ class FindReviewEntries(Query[list[AccessReviewEntry]], frozen=True, tag=2):
                 )
         people = [id for id in self.take_away if id in known and known[id].kind == "person"]
         request = leader.state.requests.get((caller.tenant, caller.carries))
-        if people and request is not None and request.urgent:  # it may be whoever is to agree
+        if people and request is not None and request.urgent:  # The person could be the required approver.
             text = "rules change only when others have agreed, however urgent it is"
             raise Forbidden(f"{people[0]} is taken away by a rule, and {text}")
         if people:
@@ -93,7 +99,7 @@ class FindReviewEntries(Query[list[AccessReviewEntry]], frozen=True, tag=2):
 
 
 class GetPoliciesForReview(Query[PolicyText], frozen=True, tag=3):
-    """Of a tenant, or of `*`; an empty text of revision 0 without any."""
+    """Get the policies of a tenant or of `*`. If there are none, the result is an empty text with revision 0."""
 
     method = "engine.reviews"
     tenant: str
@@ -103,7 +109,7 @@ class GetPoliciesForReview(Query[PolicyText], frozen=True, tag=3):
 
 
 class RecordReviewDecisions(Mutation[None], frozen=True, tag=241):
-    """The same for all of these. After an error of unknown outcome the audit log may have them twice."""
+    """Record the same decision for several entries. A retry after an in-doubt write may audit them twice."""
 
     entries: list[AccessReviewEntry]
     is_kept: bool

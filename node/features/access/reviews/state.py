@@ -1,4 +1,4 @@
-"""The last answer for each entry of a review. All answers are in the audit log, where reports find them."""
+"""Stores the latest decision for each review entry. Compliance reports read the full history from the audit log."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from node.coordinator.state.tables import Rows, Table
 
 LEVEL: Final = 9
 decisions_max: Final = 50_000
-"""Of all tenants, some 200 bytes each; then the oldest tenth is forgotten."""
+"""The limit across all tenants, at about 200 bytes each. Beyond it, the oldest tenth is deleted."""
 
 
 class AccessReviewDecision(Struct, array_like=True, frozen=True):
-    """It belongs to its tenant; one of `*` to the cluster."""
+    """A decision to keep or revoke access. It belongs to its tenant, or to the cluster if the tenant is `*`."""
 
     at: float
     by: str
@@ -33,7 +33,7 @@ REVIEW_DECISIONS: Final = Table(
 
 
 class ReviewAccess(Command, frozen=True, tag=241):
-    """Somebody has kept this, or has taken it away. `what`: its role, and for whom that is if not for `id` itself."""
+    """Record a decision to keep or revoke access. `what` names the role, and its holder if that is not `id`."""
 
     feature_level = LEVEL
     tenant: str

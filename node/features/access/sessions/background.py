@@ -43,7 +43,7 @@ _ENDED: Final = "the session has expired, or its user has logged out"
 
 
 class SessionService(BackgroundService):
-    """Implements `node.api.authentication.SessionSource`."""
+    """Manages sessions and JWT revocations on one node. Implements `SessionSource`."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:

@@ -1,4 +1,4 @@
-"""The queries and changes of sessions that any node can send to the leader."""
+"""The session queries and mutations that any node can send to the leader."""
 
 from __future__ import annotations
 

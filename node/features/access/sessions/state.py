@@ -1,4 +1,6 @@
-"""The replicated tables of console sessions and revoked JWTs. They hold hashes only, so they let nobody in."""
+"""The replicated tables of console sessions and revoked JWTs. They hold only hashes, which cannot be used
+to log in.
+"""
 
 from __future__ import annotations
 

@@ -1,3 +1,6 @@
-"""Logins of people by their company's OpenID Connect issuer, in commands and in the console."""
+"""Single sign-on with OpenID Connect for the CLI and the console.
+
+The routes are in `api.py`.
+"""
 
 STABLE_ID = "login"

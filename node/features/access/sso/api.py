@@ -1,7 +1,7 @@
-"""/v1/login: how a command and the console get the token that lets their user in.
+"""The /v1/login routes, through which the CLI and the console obtain a user's token.
 
-Nobody is logged in here yet, so each address has a rate. Answers hold what lets in: they are in no cache, and no log.
-The audit log has who logged in, renewed and logged out, and what the issuer refused.
+Callers are not authenticated yet, so requests are rate-limited by IP address. Responses contain credentials and are
+never cached or logged. The audit log records logins, renewals, logouts and rejections by the issuer.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ TAG: Final = "login"
 TAG_ABOUT: Final = "Log people in by the OpenID Connect issuer, for commands and the console"
 
 LOGINS_PER_S_MAX: Final = 10.0
-"""From one address: a command asks every five seconds, and an office may have one address."""
+"""The rate limit per IP address. The CLI polls every five seconds, and a whole office may share one address."""
 
 _Token = Annotated[str, Meta(min_length=1, max_length=CREDENTIAL_CHARS_MAX)]
 _PROBLEMS: Final = (400, 403, 404, 408, 410, 413, 415, 429, 503)
@@ -40,13 +40,13 @@ _FRESH: Final = query(
 
 
 class DeviceBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/login/device:finish`."""
+    """The device code of the login to finish."""
 
     device_code: _Token
 
 
 class BrowserBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/login/browser:finish`: what the issuer has sent the browser back with, and the verifier."""
+    """The code and state from the issuer's redirect, and the PKCE verifier."""
 
     code: _Token
     state: Annotated[str, Meta(max_length=200)]
@@ -54,14 +54,14 @@ class BrowserBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RefreshBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/login:renew` and `:end`."""
+    """The refresh token of the login to renew or end."""
 
     refresh_token: _Token
 
 
 @Route("GET /v1/login", "getLogin", Permission.OPEN, {200: "LoginWays"}, problems=(400,))
 async def get_login_options(call: Call) -> AnyReply:
-    """Where people log in, if anywhere: the address of the issuer."""
+    """Get the URL of the OpenID Connect issuer, or null if single sign-on is not configured."""
     call.query()
     issuer = call.node.issuer
     return Reply(as_json({"issuer": None if issuer is None else issuer.address}))
@@ -76,7 +76,7 @@ async def get_login_options(call: Call) -> AnyReply:
     problems=_PROBLEMS,
 )
 async def start_device_login(call: Call) -> AnyReply:
-    """Begin a login of a command: somebody enters the code in a browser (RFC 8628)."""
+    """Start a device login (RFC 8628), in which the user enters a code in a browser."""
     # The check changes the device code, which a node of release 0.22.0 could then not poll with.
     check_fresh = call.node.level() >= LEVEL_0_23
     code = await _issuer(call).begin_device(fresh=call.query().flag("fresh"), check_fresh=check_fresh)
@@ -92,7 +92,7 @@ async def start_device_login(call: Call) -> AnyReply:
     problems=_PROBLEMS,
 )
 async def finish_device(call: Call) -> AnyReply:
-    """The login, when the code was entered; 202 until then.
+    """Finish a device login. The status is 202 until the user has entered the code.
 
     A fresh login gets status 403 if the issuer did not authenticate the user again.
     """
@@ -113,9 +113,9 @@ async def finish_device(call: Call) -> AnyReply:
     problems=_PROBLEMS,
 )
 async def start_browser_login(call: Call) -> AnyReply:
-    """Begin a login of the console: where to send the browser (RFC 7636).
+    """Start a browser login with PKCE (RFC 7636), and get the URL to send the browser to.
 
-    It comes back to the page that asks, which has to be of this node.
+    The issuer redirects back to the requesting page, which must be served by this node.
     """
     address, verifier = await _issuer(call).begin_browser(
         _redirect_uri(call), fresh=call.query().flag("fresh")
@@ -132,7 +132,7 @@ async def start_browser_login(call: Call) -> AnyReply:
     problems=_PROBLEMS,
 )
 async def finish_browser(call: Call) -> AnyReply:
-    """The login that the browser has come back from."""
+    """Finish a browser login after the issuer's redirect."""
     issuer = _issuer(call)
     body = await call.read(BrowserBody)
     with _audit_refusals(call):
@@ -151,7 +151,10 @@ async def finish_browser(call: Call) -> AnyReply:
     problems=_PROBLEMS,
 )
 async def renew(call: Call) -> AnyReply:
-    """Another token, before the last one ends. The refresh token may be another one, too; then the old one is void."""
+    """Get a new token before the current one expires.
+
+    If the response has a new refresh token, the old one is no longer valid.
+    """
     issuer = _issuer(call)
     with _audit_refusals(call):
         login = await issuer.renew((await call.read(RefreshBody)).refresh_token)
@@ -167,7 +170,10 @@ async def renew(call: Call) -> AnyReply:
     problems=_PROBLEMS,
 )
 async def end(call: Call) -> AnyReply:
-    """Have the issuer take the login back (RFC 7009), if it can. Its last token is good until its own end."""
+    """Log out by revoking the refresh token (RFC 7009), if the issuer supports that.
+
+    The last issued token stays valid until it expires.
+    """
     issuer = _issuer(call)
     grants, is_revoked = await issuer.log_out((await call.read(RefreshBody)).refresh_token)
     _audit(call, grants, DONE if grants is not None else "login_expired")
@@ -175,7 +181,7 @@ async def end(call: Call) -> AnyReply:
 
 
 def _issuer(call: Call) -> OidcClient:
-    """Raises ApiError and Overloaded."""
+    """Return the issuer after checking the request's origin and rate limit. Raises `ApiError` or `Overloaded`."""
     call.query()
     issuer = call.node.issuer
     if issuer is None:
@@ -197,7 +203,7 @@ def _origins(call: Call) -> OriginPolicy:
 
 
 def _redirect_uri(call: Call) -> str:
-    """The console, as the issuer has to know it."""
+    """Return the console's URL, as it must be registered with the issuer."""
     return f"{_origins(call).redirect_origin(call.request.headers)}/"
 
 
@@ -208,7 +214,7 @@ def _login_reply(call: Call, login: OidcLogin) -> Reply:
 
 @contextmanager
 def _audit_refusals(call: Call) -> Iterator[None]:
-    """The server tells of each 403, but knows nobody's name; a login that has ended it does not tell."""
+    """Add what the server's own auditing lacks: the user's name for a 403, and a record for an expired login."""
     try:
         yield
     except NoRoleAssigned as error:
@@ -225,7 +231,9 @@ def _audit(call: Call, grants: AuthenticatedIdentity | None, outcome: str) -> No
 
 
 def _caller(call: Call, grants: AuthenticatedIdentity | None) -> Caller:
-    """Who has roles in several tenants belongs to the cluster, and so does whom nobody knows."""
+    """Return the caller for an audit record. Unknown users and users of several tenants are logged under
+    the cluster.
+    """
     grants = grants or AuthenticatedIdentity(call.caller.subject, call.caller.method, {})
     tenant = next(iter(grants.roles)) if len(grants.roles) == 1 else ALL_TENANTS
     return Caller(

@@ -1,6 +1,6 @@
-"""/v1/whoami and /v1/access: who one is, API tokens, and what each tenant may have.
+"""The /v1/whoami and /v1/access routes: the caller's identity, API tokens and tenant quotas.
 
-Every node answers for the whole cluster. A token's text is in the answer to its creation and nowhere else.
+Any node can serve them for the whole cluster. A token's secret appears only in the response that creates it.
 """
 
 from __future__ import annotations
@@ -49,8 +49,11 @@ _Share = Annotated[float, Meta(ge=policy.weight_min, le=policy.weight_max)]
 
 
 class ApiTokenBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/access/tokens`. `tenant` `*`: all of them; without one the caller's. With `documents_only` it runs
-    trusted documents of GraphQL, and is refused everywhere else."""
+    """The settings of a new API token.
+
+    `tenant` defaults to the caller's tenant; `*` means all tenants. With `documents_only`, the token can only run
+    trusted GraphQL documents.
+    """
 
     name: Annotated[str, Meta(min_length=1, max_length=100)]
     role: Annotated[str, Meta(pattern=f"^({'|'.join(ROLES)})$")] = "viewer"
@@ -61,9 +64,11 @@ class ApiTokenBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class QuotaBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/access/quotas/{tenant}`. Null is as for every tenant. Each of `millicpu_max`, `memory_bytes_max` and
-    `share` stays as it is when it is left out. The other four are set together: what is left out of them is null,
-    unless the body has only those three."""
+    """The quota of a tenant. Null selects the default for all tenants.
+
+    `millicpu_max`, `memory_bytes_max` and `share` are each unchanged if omitted. The other four fields are set as a
+    group: omitted ones become null, unless the body contains only fields from the first three.
+    """
 
     executions_live_max: _Count | UnsetType | None = UNSET
     tasks_queued_max: _Count | UnsetType | None = UNSET
@@ -76,9 +81,9 @@ class QuotaBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 @Route("GET /v1/whoami", "whoAmI", Permission.LOOK, {200: "WhoAmI"}, is_region_local=True)
 async def whoami(call: Call) -> AnyReply:
-    """Who the caller is and what it may do.
+    """Get the caller's identity and permissions.
 
-    A console shows no more than that.
+    The console shows only the features that these permissions allow.
     """
     caller = call.caller
     document = {
@@ -102,9 +107,9 @@ async def whoami(call: Call) -> AnyReply:
     content="application/x-pem-file",
 )
 async def get_ca(call: Call) -> AnyReply:
-    """The cluster's certificate, for clients to trust.
+    """Get the cluster's CA certificate.
 
-    It proves nothing by itself: compare its fingerprint with one from the node.
+    Before you trust it, compare its fingerprint with one obtained directly from the node.
     """
     call.query()
     found = call.node.trusted_certificate()
@@ -124,9 +129,12 @@ async def get_ca(call: Call) -> AnyReply:
     is_secret=True,
 )
 async def create_token(call: Call) -> AnyReply:
-    """A token for the API; its text is in this answer only."""
+    """Create an API token.
+
+    The token's secret is returned only in this response.
+    """
     fields = await call.read(ApiTokenBody)
-    if fields.documents_only:  # an earlier leader would make one that may do all that its role may
+    if fields.documents_only:  # An older leader would create a token with the role's full permissions.
         call.check_level(GRAPHQL_LEVEL, "tokens for trusted documents")
     token, text = await call.node.service(ApiAccess).create(
         name=fields.name,
@@ -149,9 +157,9 @@ async def create_token(call: Call) -> AnyReply:
     is_secret=True,
 )
 async def recover(call: Call) -> AnyReply:
-    """An admin's token for whoever reads a node's disk: for an hour no rule binds it.
+    """Create an admin recovery token that bypasses policies for one hour.
 
-    Only the credential of the user that runs the node gets one.
+    This requires the local credential of the user that runs the node, which is on the node's disk.
     """
     if call.request.body_exists:
         await call.body()
@@ -177,9 +185,9 @@ async def recover(call: Call) -> AnyReply:
     is_dry_run=True,
 )
 async def list_tokens(call: Call) -> AnyReply:
-    """The API tokens of the tenant.
+    """List the tenant's API tokens.
 
-    All of them when the role holds everywhere.
+    An admin of all tenants sees all tokens.
     """
     call.query()
     return Reply(
@@ -195,9 +203,9 @@ async def list_tokens(call: Call) -> AnyReply:
     problems=(404, 429, 503, 507),
 )
 async def revoke_token(call: Call) -> AnyReply:
-    """Nobody is let in with it any more.
+    """Revoke an API token.
 
-    That is durable at the answer; nodes without a replica know some seconds later.
+    The revocation is durable when the response arrives. Nodes without a replica enforce it a few seconds later.
     """
     await call.node.service(ApiAccess).revoke(call.parameters["id"][:100])
     return Reply(b"", status=204, content_type="")
@@ -241,7 +249,7 @@ async def confirm_grant(call: Call) -> AnyReply:
 
 @Route("GET /v1/access/quotas", "listQuotas", Permission.CLUSTER, {200: "Quotas"}, problems=(400, 503))
 async def list_quotas(call: Call) -> AnyReply:
-    """Tenants with limits of their own."""
+    """List the tenants that have their own quotas."""
     call.query()
     found = await call.node.service(ApiAccess).quotas()
     return Reply(as_json({"quotas": [_quota_json(tenant, quota) for tenant, quota in found.items()]}))
@@ -263,9 +271,9 @@ async def _quota_before(call: Call) -> object:
     before=_quota_before,
 )
 async def set_quota(call: Call) -> AnyReply:
-    """Limit what a tenant may have at once.
+    """Set a tenant's quota.
 
-    An empty object takes the tenant's own limits away, but for processors, memory and share: null does that.
+    An empty object removes the tenant's own limits, except for CPU, memory and share. Set those to null to remove them.
     """
     tenant = call.parameters["tenant"]
     if not TENANT_NAME.fullmatch(tenant):

@@ -1,12 +1,11 @@
-"""API tokens and quotas on every node: who is let in here, and what admins ask.
+"""Looks up API tokens on every node, and forwards token and quota management to the leader.
 
 A voter uses its own replica while that is known to be recent (node/cluster/access_freshness.py). Every other node asks
-the leader and caches the response for `remember_s`, so it can accept a revoked token for that long. A voter also asks
-about tokens that its replica does not have, because they may be new.
-In a cluster of several regions a replica of its own region answers in the leader's place, for a request that reads
-near and while the region is cut off.
+the leader and caches the response for `cache_ttl_s`, so it can accept a revoked token for that long. A voter also asks
+about tokens that its replica does not have, because they may be new. In a multi-region cluster, a replica in the node's
+region responds instead of the leader for region-local reads and while the region is partitioned.
 
-Who may do what in which tenant is decided by the leader, by the caller that the request came from.
+The leader authorizes management requests against their original caller.
 """
 
 from __future__ import annotations
@@ -54,7 +53,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AccessServiceSettings:
-    """Numbers of the access to the API."""
+    """The cache sizes, rate limit and intervals of token lookups."""
 
     cache_ttl_s: float = 5.0
     """Time for which a node without a replica caches a token lookup. A revoked token is rejected after this time."""
@@ -92,11 +91,11 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class ApiAccess(BackgroundService):
-    """Of one node. On nodes with a replica it answers the others while it leads."""
+    """A node's token and quota service. On the leader, it also serves the requests of other nodes."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         registry = AccessRegistry(node.coordinator) if node.coordinator is not None else None
         return cls(calls=node.calls, watch=node.watch, registry=registry, near=node.local_replica)
 
@@ -111,25 +110,25 @@ class ApiAccess(BackgroundService):
         clock: Callable[[], float] = clocks.elapsed,
         rng: random.Random | None = None,
     ) -> None:
-        """`admitting`: None on nodes without a replica."""
+        """Create the service. `registry` is None on nodes without a replica."""
         self._registry = registry
         self._watch = watch
         self._settings = settings or AccessServiceSettings()
         self._clock = clock
         self._leader_client = LeaderClient(calls, watch, clock=clock, rng=rng)
         self._cache: OrderedDict[tuple[str, bool], tuple[ApiToken | None, float]] = OrderedDict()
-        """By id, and whether a replica may have told it."""
-        self._lookups = (0.0, 0)  # (second, questions in it)
+        """Cached lookups, by token ID and by whether a regional replica may have supplied the result."""
+        self._lookups = (0.0, 0)  # (second, lookups in that second)
         self._used: dict[str, None] = {}
         if registry is not None:
             self._serve(calls, registry)
             if near is not None:
                 near.serve("access.find", partial(_find_locally, registry))
 
-    # ---- who is let in --------------------------------------------------------------------------------------------
+    # ---- token lookup --------------------------------------------------------------------------------------
 
     async def find(self, id: str) -> ApiToken | None:
-        """See authentication.TokenSource."""
+        """Return the token with this ID, or None. Implements `TokenSource`."""
         if self._registry is not None and self._watch.has_current_access_data():
             token = self._registry.find_token(id)
             if token is not None or self._registry.is_leading:
@@ -151,7 +150,7 @@ class ApiAccess(BackgroundService):
         return found
 
     async def _find(self, id: str, *, is_local_read: bool) -> ApiToken | None:
-        """One that no replica knows may be new: only the leader says that there is none."""
+        """Look up a token remotely. Only the leader can confirm that it does not exist, because it may be new."""
         found: ApiToken | None = None
         if is_local_read and (
             response := await self._leader_client.call_local_replica("access.find", _encode(_Find(id)))
@@ -166,7 +165,8 @@ class ApiAccess(BackgroundService):
                 raise Unavailable(
                     f"this node cannot check whether the token is still valid: {error.message}"
                 ) from None
-            if not is_local_read and self._leader_client.is_cut_off():  # it was not, when it began to ask
+            # The region was partitioned during the request.
+            if not is_local_read and self._leader_client.is_cut_off():
                 return await self._find(id, is_local_read=True)
             raise Unavailable(f"this region cannot tell whether the token is good: {error.message}") from None
 
@@ -179,11 +179,11 @@ class ApiAccess(BackgroundService):
         self._lookups = (second, count + 1)
 
     def used(self, token: ApiToken) -> None:
-        """See authentication.TokenSource."""
+        """Note that a token was used, for the next usage report. Implements `TokenSource`."""
         self._used[token.id] = None
 
     async def run(self) -> None:
-        """Until cancelled: tell the leader which tokens are in use."""
+        """Periodically report used tokens to the leader, until cancelled."""
         while True:
             await asyncio.sleep(self._settings.used_every_s)
             ids, self._used = list(self._used), {}
@@ -191,10 +191,10 @@ class ApiAccess(BackgroundService):
                 continue
             try:
                 await self._call_leader("used", _Used(ids), None, self._settings.patience_s)
-            except ThaiyyalError as error:  # it is told again when they are seen again
+            except ThaiyyalError as error:  # Their next use is reported again.
                 log.debug("uses were not told", extra={"event": "access.uses_lost", "reason": error.message})
 
-    # ---- what admins ask --------------------------------------------------------------------------------------------
+    # ---- token and quota management ------------------------------------------------------------------------
 
     async def create(
         self,
@@ -207,8 +207,10 @@ class ApiAccess(BackgroundService):
         policy_bypass_s: float = 0.0,
         documents_only: bool = False,
     ) -> tuple[ApiToken, str]:
-        """A new token and its text, which is kept nowhere. `above_s`: so long no rule binds it. Raises RequestInvalid,
-        Forbidden, Overloaded."""
+        """Create a token and return it with its secret, which is not stored.
+
+        The token bypasses policies for `policy_bypass_s`. Raises `RequestInvalid`, `Forbidden` or `Overloaded`.
+        """
         if role not in ROLES:
             raise RequestInvalid(f"{role!r} is no role; there are {', '.join(ROLES)}")
         if tenant != ALL_TENANTS:
@@ -221,22 +223,22 @@ class ApiAccess(BackgroundService):
             printable(name),
             tenant,
             role,
-            created_at=0.0,  # the leader knows the time
+            created_at=0.0,  # Set by the leader.
             expires_at=0.0,
             created_by=caller.subject if caller is not None else "this node",
             requests_per_s_max=requests_per_s_max,
-            above_until=policy_bypass_s,  # the leader knows the time
+            above_until=policy_bypass_s,  # The leader adds the current time.
             documents_only=documents_only,
         )
         return await self._call_leader("create", _Create(token, ttl_s), ApiToken), secret.text
 
     async def tokens(self) -> list[ApiToken]:
-        """Those of the caller's tenant; for one whose role holds everywhere all of them."""
+        """Return the tokens of the caller's tenant, or all tokens for an admin of all tenants."""
         found: list[ApiToken] = await self._call_leader("tokens", _Find(""), list[ApiToken])
         return found
 
     async def revoke(self, id: str) -> None:
-        """Raises NotFound."""
+        """Revoke a token. Raises `NotFound`."""
         self._cache.pop((id, False), None)
         self._cache.pop((id, True), None)
         was_in_doubt = False
@@ -260,14 +262,14 @@ class ApiAccess(BackgroundService):
             self._watch.vicinity.reads.invalidate_floor()
 
     async def quotas(self) -> dict[str, Quota]:
-        """By tenant."""
+        """Return the quotas by tenant."""
         found: dict[str, Quota] = await self._call_leader("quotas", _Find(""), dict[str, Quota])
         return found
 
     async def set_quota(
         self, tenant: str, quota: Quota, keep: tuple[str, ...] = QUOTA_SCHEDULING_FIELDS
     ) -> Quota:
-        """The fields of `keep` stay as they are. Durable when it returns what holds."""
+        """Durably set a quota, leaving the fields in `keep` unchanged, and return the resulting quota."""
         check_tenant(tenant)
         found: Quota | None = await self._call_leader(
             "set_quota", _SetQuota(tenant, quota, keep), Quota | None
@@ -340,7 +342,7 @@ async def _find_locally(registry: AccessRegistry, payload: bytes) -> bytes:
 
 
 def check_tenant(tenant: str) -> None:
-    """Raises RequestInvalid for what is no name of a tenant."""
+    """Raise `RequestInvalid` if the tenant name is invalid."""
     if not TENANT_NAME.fullmatch(tenant):
         raise RequestInvalid(
             f"{printable(tenant, 80)!r} is no name of a tenant: letters, digits, '.', '_' and '-', at most 63"
@@ -348,7 +350,7 @@ def check_tenant(tenant: str) -> None:
 
 
 def _check_may_create(caller: Caller | None, token: ApiToken) -> None:
-    """Nobody gives what he does not have."""
+    """Raise `Forbidden` if the token is for a tenant that the caller does not administer."""
     if caller is None:
         return
     if not may_see(caller, token):

@@ -1,7 +1,4 @@
-"""API tokens and quotas on the side of the leader: a request becomes a command.
-
-Part of the coordinator, in a file of its own: it uses the coordinator's parts.
-"""
+"""Turns token and quota requests into commands on the leader, using the coordinator's internals."""
 
 from __future__ import annotations
 
@@ -28,22 +25,22 @@ if TYPE_CHECKING:
 
 
 class AccessRegistry:
-    """Of one replica; what changes something, and the lists, only while it leads."""
+    """The API tokens and quotas of one replica. Changing and listing them works only on the leader."""
 
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
 
     @property
     def is_leading(self) -> bool:
-        """Would it be asked in vain?"""
+        """Whether this node is the leader."""
         return self._coordinator.is_leading
 
     def find_token(self, id: str) -> ApiToken | None:
-        """As this replica knows it, leading or not."""
+        """Look up a token in the local replica, even on a follower."""
         return self._coordinator.replica.state.access.tokens.get(id)
 
     async def create(self, token: ApiToken, ttl_s: float) -> ApiToken:
-        """Durable when it returns. Raises Forbidden for a role that the caller has not."""
+        """Durably create a token. Raises `Forbidden` if its role exceeds the caller's."""
         if token.documents_only:
             self._coordinator.check_level(GRAPHQL_LEVEL)
         now = self._coordinator.cluster_clock.now()
@@ -57,7 +54,7 @@ class AccessRegistry:
         return created
 
     def _latest_expiry(self, caller: Caller | None, role: str) -> float:
-        """Until when a token may be good: who makes it by a role for a time has no login that outlives that."""
+        """Return the latest allowed expiry. A token must not outlive the temporary grant under which it is created."""
         if caller is None:
             return math.inf
         own, until = self._coordinator.authorizer.highest_grantable_role(caller)
@@ -66,12 +63,12 @@ class AccessRegistry:
                 f"{caller.subject} makes tokens by a rule, and as {own or 'nobody'} none with the role {role}"
             )
             raise Forbidden(text)
-        if role == ROLES[-1] and until < math.inf:  # what that one made would last
+        if role == ROLES[-1] and until < math.inf:  # An admin token could create permanent access.
             raise Forbidden(f"{caller.subject} is admin for a time, and makes no token of an admin")
         return until
 
     async def tokens(self) -> list[ApiToken]:
-        """All of them, newest last."""
+        """Return all tokens, oldest first."""
         await self._coordinator.read_barrier()
         return sorted(
             self._coordinator.replica.state.access.tokens.values(),
@@ -79,21 +76,23 @@ class AccessRegistry:
         )
 
     async def revoke(self, id: str) -> None:
-        """Raises NotFound."""
+        """Revoke a token. Raises `NotFound`."""
         await self._coordinator.propose(c.RevokeApiToken(id))
 
     async def record_usage(self, ids: list[str]) -> None:
-        """Remember that they were."""
+        """Update the time of last use of these tokens."""
         await self._coordinator.propose(c.ApiTokensUsed(ids), size=16 * len(ids))
 
     async def quotas(self) -> dict[str, Quota]:
-        """Of the tenants that have limits of their own."""
+        """Return the quotas of the tenants that have their own limits."""
         await self._coordinator.read_barrier()
         return dict(sorted(self._coordinator.replica.state.access.quotas.items()))
 
     async def set_quota(self, tenant: str, quota: Quota, keep: tuple[str, ...]) -> Quota | None:
-        """An empty one takes the tenant's own limits away, but for the fields of `keep`. Returns what holds then; None
-        below feature level 14, where that is `quota`, and nodes of earlier releases expect no answer."""
+        """Set a tenant's quota and return the result. An empty quota removes all limits except the fields in `keep`.
+
+        Below feature level 14, return None: the result equals `quota`, and older nodes expect an empty response.
+        """
         if needs_cost_level(quota, keep):
             self._coordinator.check_level(COST_LEVEL)
         if self._coordinator.cluster_level() < COST_LEVEL:
@@ -107,11 +106,11 @@ def may_see(caller: Caller | None, token: ApiToken) -> bool:
     """Return whether the caller may list and manage the token."""
     if caller is None or token.tenant == caller.tenant:
         return True
-    return caller.everywhere and permits(caller, Permission.ACCESS)  # not by a role in one tenant
+    return caller.everywhere and permits(caller, Permission.ACCESS)  # A role in one tenant is not enough.
 
 
 def needs_cost_level(quota: Quota, keep: tuple[str, ...]) -> bool:
-    """Would a member of an earlier release get this change wrong?"""
+    """Return whether a node of an older release would apply this quota change incorrectly."""
     return any(getattr(quota, name) is not None for name in QUOTA_SCHEDULING_FIELDS) or not set(
         keep
     ).isdisjoint(QUOTA_ADMISSION_FIELDS)

@@ -1,10 +1,11 @@
-"""Names for steps that others accept: tokens and certificates by SPIFFE, signed by the leader.
+"""Workload identity: SPIFFE tokens and certificates for steps, signed by the leader.
 
-    step ── door ──► background.py ──► signing.py (leader: does it run there, may it?) ──► issuing.py
-                                           │
-    anybody ──► api.py ──► documents.py    └── keeping.py (keys on voters' disks; keyring.py) by rotation.py
+Start with `background.py`, which receives a step's request from the access broker. On the leader, `signer.py` checks
+that the attempt runs on that node and is authorized, and signs with `private_keys.py`. `key_manager.py` stores the keys
+on the voters' disks (`keyring.py`) and rotates them (`rotation.py`). `api.py` serves the public `documents.py` to
+verifiers.
 
-Only public keys are replicated (state.py). docs/adr/0038-voters-sign-the-names-of-steps.md says why.
+Only public keys are replicated (`state.py`). See docs/adr/0038-voters-sign-the-names-of-steps.md for the reasons.
 """
 
 STABLE_ID = "step_names"

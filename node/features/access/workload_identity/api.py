@@ -1,4 +1,4 @@
-"""/.well-known: what others verify the names of steps by. /v1/access/identity: the issuer, and its keys."""
+"""Workload identity routes: /.well-known for verifiers, and /v1/access/identity for the issuer and its keys."""
 
 from __future__ import annotations
 
@@ -28,26 +28,26 @@ _PROBLEMS: Final = (409, 503)
 
 
 class RotateKeysBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/access/identity:rotate`. `at_once`: withdraw all keys, and with them every name that was signed."""
+    """Key rotation options. `at_once` withdraws all keys, which invalidates every issued token and certificate."""
 
     at_once: bool = False
 
 
 @Route(f"GET {documents.DISCOVERY}", "getOpenIdConfiguration", Permission.OPEN, {200: ""}, problems=_PROBLEMS)
 async def get_discovery(call: Call) -> AnyReply:
-    """The issuer of steps' tokens, by OpenID Connect Discovery."""
+    """Get the OpenID Connect discovery document for workload identity tokens."""
     return Reply(as_json(documents.discovery((await _published(call)).names)))
 
 
 @Route(f"GET {documents.KEYS}", "getTokenKeys", Permission.OPEN, {200: ""}, problems=_PROBLEMS)
 async def get_keys(call: Call) -> AnyReply:
-    """The public keys of steps' tokens, as a JWK set."""
+    """Get the public keys of workload identity tokens, as a JWK set."""
     return Reply(as_json(documents.key_set((await _published(call)).names)))
 
 
 @Route(f"GET {documents.BUNDLE}", "getSpiffeBundle", Permission.OPEN, {200: ""}, problems=_PROBLEMS)
 async def get_bundle(call: Call) -> AnyReply:
-    """The SPIFFE bundle: the keys of steps' tokens, and the CAs of their certificates."""
+    """Get the SPIFFE bundle, with the token keys and certificate authorities for workload identity."""
     found = await _published(call)
     return Reply(as_json(documents.bundle(found.names, found.notice_s)))
 
@@ -61,7 +61,7 @@ async def get_bundle(call: Call) -> AnyReply:
     content="application/x-pem-file",
 )
 async def get_authorities(call: Call) -> AnyReply:
-    """The CAs of steps' certificates, for TLS servers to trust."""
+    """Get the CA certificates that TLS servers need to trust workload identity certificates."""
     text = documents.authorities((await _published(call)).names)
     return Reply(text.encode(), content_type="application/x-pem-file")
 
@@ -79,7 +79,7 @@ async def get_authorities(call: Call) -> AnyReply:
     problems=(400, 409, 422, 503),
 )
 async def get_identity(call: Call) -> AnyReply:
-    """Under which issuer and trust domain steps have their names, and which keys are published."""
+    """Get the issuer, trust domain and published keys for workload identity."""
     parameters = call.query()
     if "workflow" in parameters and "step" not in parameters:
         raise invalid_query("workflow", "goes with `step`: only steps have names")
@@ -108,7 +108,11 @@ async def get_identity(call: Call) -> AnyReply:
     problems=(400, 408, 409, 413, 415, 429, 503, 507),
 )
 async def rotate(call: Call) -> AnyReply:
-    """Publish a new key, which signs when its notice is over; or withdraw all keys at once."""
+    """Rotate the workload identity keys.
+
+    A new key is published, and starts signing after its notice period. With `at_once`, all existing keys are withdrawn
+    immediately.
+    """
     fields = await call.read(RotateKeysBody)
     await call.node.call_leader(RotateWorkloadKeysRequest(fields.at_once))
     return Reply(as_json(_identity_json(await _published(call))))

@@ -1,4 +1,4 @@
-"""On every node: the door's way to the leader that signs, and to what is published."""
+"""Forwards the identity requests of steps to the leader and fetches the published keys, on every node."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from node.features.access.workload_identity.state import LEVEL, get_issuer_state
 from node.worker.broker.access_broker import AccessSession
 
 SIGN_TIMEOUT_S: Final = 30.0
-"""A step waits so long for a leader that signs: some elections."""
-_FIRST_FETCH_TIMEOUT_S: Final = 10.0  # for the documents, where none are known
+"""How long a step waits for a leader to sign, enough for several elections."""
+_FIRST_FETCH_TIMEOUT_S: Final = 10.0  # Applies while no keys are known.
 _REFRESH_TIMEOUT_S: Final = 2.0
 _REFRESH_INTERVAL_S: Final = 0.05
-"""Anybody may ask for the documents; the leader is asked no more often than this."""
+"""The minimum interval between fetches from the leader, needed because anyone can request the documents."""
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_signed: Final = msgspec.msgpack.Decoder(WorkloadCredential).decode
@@ -38,11 +38,11 @@ _decode_published: Final = msgspec.msgpack.Decoder(PublishedWorkloadKeys).decode
 
 
 class WorkloadIdentityService(BackgroundService):
-    """Of one node."""
+    """Provides tokens and certificates to a node's steps, and public keys to its API."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
@@ -62,19 +62,19 @@ class WorkloadIdentityService(BackgroundService):
         node.access_broker.register_provider("certificate", self._certificate)
 
     async def run(self) -> None:
-        """See Part."""
+        """Run the refresh loop and the key manager, if this node has one, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._refresh_loop(), name="names.published")
             if self._key_manager is not None:
                 group.create_task(self._key_manager.run(), name="names.keys")
 
     def figures(self) -> dict[str, Any]:
-        """See Part."""
+        """Return the signing counts for metrics."""
         if self._signer is None:
             return {}
         return {"signed_total": self._signer.signed_total, "refused_total": self._signer.refused_total}
 
-    # ---- for steps ----------------------------------------------------------------------------------------------
+    # ---- requests from steps -------------------------------------------------------------------------------
 
     async def _token(self, visit: AccessSession, step: str, audience: str) -> str:
         return (await self._sign(visit, WorkloadCredentialRequest(visit.key, step, audience))).text
@@ -104,7 +104,7 @@ class WorkloadIdentityService(BackgroundService):
         times.append(now)
 
     async def _call_leader(self, method: str, payload: bytes, timeout_s: float) -> bytes:
-        if 1 < self._node.level() < LEVEL:  # a leader has said so, and may not know the question
+        if 1 < self._node.level() < LEVEL:  # The leader may be too old to understand the request.
             raise Conflict(
                 f"names for steps need feature level {LEVEL} of the cluster: upgrade all its members first "
                 "(`thaiyyal-node members` shows their versions)"
@@ -114,11 +114,13 @@ class WorkloadIdentityService(BackgroundService):
         except (NotLeader, OutcomeUnknown) as error:
             raise Unavailable(error.message) from None
 
-    # ---- for whoever verifies -----------------------------------------------------------------------------------
+    # ---- requests from verifiers ---------------------------------------------------------------------------
 
     async def published(self) -> PublishedWorkloadKeys:
-        """As the leader has it after this call began, so with the key of every token that was signed before. Without
-        a leader what was known last. Raises Unavailable, Conflict."""
+        """Return the published keys, fetched after this call started so that they cover all previously signed tokens.
+
+        Without a leader, return the last known keys. Raises `Unavailable` or `Conflict`.
+        """
         self._refresh_requested.set()
         found = await asyncio.shield(self._next_result)
         if isinstance(found, ThaiyyalError):
@@ -148,7 +150,7 @@ class WorkloadIdentityService(BackgroundService):
         return known
 
     def _known(self) -> PublishedWorkloadKeys | None:
-        """The newer of what the leader said last and what the replica here has, if a key of it signs."""
+        """Return the newer of the leader's last response and the local replica's state, if it has an active key."""
         known, node = self._last, self._node
         if node.coordinator is not None:
             issuer_state = get_issuer_state(node.coordinator.state)

@@ -1,4 +1,7 @@
-"""What anybody may read in order to verify names: the same from every node, and from a bucket. Pure."""
+"""Builds the public documents for verifying workload identities. Does no I/O.
+
+They are identical on every node, and can also be served from a bucket.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ _REFRESH_S_MAX: Final = 300
 
 
 def discovery(issuer_state: WorkloadIssuerState) -> dict[str, Any]:
-    """As much of OpenID Connect Discovery as federation asks for: nobody logs in here."""
+    """Return the subset of OpenID Connect Discovery that federation needs. This issuer has no login endpoints."""
     return {
         "issuer": issuer_state.issuer,
         "jwks_uri": issuer_state.issuer.rstrip("/") + KEYS,
@@ -33,12 +36,12 @@ def discovery(issuer_state: WorkloadIssuerState) -> dict[str, Any]:
 
 
 def key_set(issuer_state: WorkloadIssuerState) -> dict[str, Any]:
-    """RFC 7517. Without `x5c`, which Google refuses."""
+    """Return the JWK set (RFC 7517), without `x5c`, which Google rejects."""
     return {"keys": [{**_token_jwk(key), "use": "sig", "alg": ALGORITHM} for key in issuer_state.published()]}
 
 
 def bundle(issuer_state: WorkloadIssuerState, notice_s: float) -> dict[str, Any]:
-    """SPIFFE's, for both kinds of names."""
+    """Return the SPIFFE bundle for both tokens and certificates."""
     keys = [{**_token_jwk(key), "use": "jwt-svid"} for key in issuer_state.published()]
     keys += [_authority_jwk(key) for key in issuer_state.published()]
     refresh_s = max(min(int(notice_s / 4), _REFRESH_S_MAX), 1)
@@ -46,7 +49,7 @@ def bundle(issuer_state: WorkloadIssuerState, notice_s: float) -> dict[str, Any]
 
 
 def authorities(issuer_state: WorkloadIssuerState) -> str:
-    """The certificates of the CAs, as TLS servers take them."""
+    """Return the CA certificates as a PEM bundle for TLS servers."""
     return "".join(key.authority for key in issuer_state.published())
 
 

@@ -1,9 +1,8 @@
-"""What a voter does about the keys: it has those that sign now and next, and while it leads takes the steps of
-rotation.py.
+"""Stores the active and next signing keys on each voter, and applies `rotation.py` on the leader.
 
-A new key is on the disks of a majority before the log names it, so whoever leads next has it or can ask for it. Keys
-travel between voters over their mutual TLS, and nowhere else. A witness gets none: it counts for that majority only
-when too few of the others answer, as when a region is lost.
+A new key is on the disks of a majority before the Raft log refers to it, so the next leader has it or can fetch it.
+Keys are sent only between voters, over mutual TLS. A witness receives no keys. It counts toward the majority only if
+too few other voters respond, for example after the loss of a region.
 """
 
 from __future__ import annotations
@@ -32,20 +31,20 @@ from node.features.access.workload_identity.state import (
 log = logging.getLogger(__name__)
 
 RECONCILE_INTERVAL_S: Final = 1.0
-_MIN_INTERVAL_S: Final = 0.02  # two looks, however many wait
+_MIN_INTERVAL_S: Final = 0.02  # Between passes, however many callers wait.
 _CALL_S: Final = 3.0
 _WAIT_S: Final = 5.0
-"""For a key that can sign; then the asker is told to come again."""
+"""The time to wait for a usable signing key before the caller is told to retry."""
 _LOST_AFTER_S: Final = 10.0
-"""For a voter that is away to bring a key which no other has."""
+"""The time to wait for an unreachable voter that may have the only copy of a key."""
 _UNREFERENCED_GRACE_S: Final = 60.0
-"""A key that the log has never named is kept so long: its entry may be under way."""
+"""The retention time of a key that the log has never referred to, because its entry may still be in flight."""
 keys_max: Final = 32
-"""On the disk of one voter."""
+"""The maximum number of keys on one voter's disk."""
 
 
 class WorkloadKeyManager:
-    """Of one node with a replica. It does nothing until somebody has needed a name."""
+    """Manages the signing keys of a node with a replica. No key is created until workload identity is first used."""
 
     def __init__(self, node: NodeContext, coordinator: Coordinator) -> None:
         self._node = node
@@ -58,9 +57,9 @@ class WorkloadKeyManager:
         self._is_needed = False
         self._is_issuer_reported = False
         self._problem = ""
-        self._new: WorkloadPrivateKeys | None = None  # made here, and not published yet
-        self._new_for = 0  # at which revision
-        self._retained_until: dict[str, float] = {}  # should the log not name them
+        self._new: WorkloadPrivateKeys | None = None  # Generated here, and not yet published.
+        self._new_for = 0  # The revision that `_new` was generated for.
+        self._retained_until: dict[str, float] = {}  # Deletion times, unless the log refers to the key.
         self._missed_since: dict[str, float] = {}
         node.calls.serve(STORE_KEYS, self._on_store)
         node.calls.serve(FETCH_KEYS, self._on_fetch)
@@ -69,10 +68,13 @@ class WorkloadKeyManager:
     def _issuer_state(self) -> WorkloadIssuerState:
         return get_issuer_state(self._coordinator.state)
 
-    # ---- for the leader -----------------------------------------------------------------------------------------
+    # ---- key access on the leader --------------------------------------------------------------------------
 
     async def published(self) -> WorkloadIssuerState:
-        """With a key that signs, and a next one if that was asked for. Raises NotLeader, Unavailable, Conflict."""
+        """Return the issuer state once it has an active key, and a next key if one was requested.
+
+        Raises `NotLeader`, `Unavailable` or `Conflict`.
+        """
         self._coordinator.check_level(LEVEL)
         deadline = self._clock() + _WAIT_S
         while self._issuer_state.now is None or not self._is_issuer_reported:
@@ -82,7 +84,7 @@ class WorkloadKeyManager:
         return self._issuer_state
 
     async def signer(self) -> tuple[WorkloadIssuerState, WorkloadPrivateKeys]:
-        """The keys that sign at this moment. Raises NotLeader, Unavailable, Conflict."""
+        """Return the issuer state and the active private keys. Raises `NotLeader`, `Unavailable` or `Conflict`."""
         self._coordinator.check_level(LEVEL)
         deadline = self._clock() + _WAIT_S
         while True:
@@ -96,7 +98,7 @@ class WorkloadKeyManager:
         if not self._coordinator.is_leading:
             raise NotLeader(f"{self._node.node_id} does not lead; nothing was signed")
         self._is_needed = True
-        if not self._problem:  # else the next look comes by itself, and no sooner for many who wait
+        if not self._problem:  # After a failure, waiting callers must not speed up the retries.
             self._wake.set()
         try:
             async with asyncio.timeout_at(deadline):
@@ -105,10 +107,10 @@ class WorkloadKeyManager:
             reason = self._problem or "they are being made"
             raise Unavailable(f"the leader has no keys for the names of steps: {reason}") from None
 
-    # ---- again and again ----------------------------------------------------------------------------------------
+    # ---- reconciliation ------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Reconcile the local keys with the replicated state, until cancelled."""
         loop, reconciled_at = asyncio.get_running_loop(), float("-inf")
         while True:
             await until_beat(RECONCILE_INTERVAL_S, unless=self._wake)
@@ -146,7 +148,9 @@ class WorkloadKeyManager:
         await self._delete_unused()
 
     def _voters(self) -> list[str]:
-        """The leader first. One that was removed may have its vote for a moment longer."""
+        """Return the voters that may hold keys, leader first. Removed members are excluded even if they can
+        still vote.
+        """
         voters = self._node.full_voters() - self._coordinator.state.membership.removed.keys()
         return sorted(voters, key=lambda voter: (voter != self._node.watch.leader_id, voter))
 
@@ -155,7 +159,7 @@ class WorkloadKeyManager:
         return key_ids if key_ids and self._node.node_id in self._node.voters() else []
 
     async def _report_issuer(self) -> None:
-        """Once for each start, so that a change of leader changes no issuer."""
+        """Report the issuer URL once per node start, so that a change of leader does not change the issuer."""
         node, configured = self._node, self._node.names.issuer
         if configured or self._issuer_state.issuer_node == node.node_id:
             request = ReportWorkloadIssuer(configured or node.api_url(), "" if configured else node.node_id)
@@ -163,7 +167,9 @@ class WorkloadKeyManager:
         self._is_issuer_reported = True
 
     async def _is_lost_after_fetch(self, id: str) -> bool:
-        """Get it from another voter, if one has it. Raises Unavailable when it cannot be kept."""
+        """Try to fetch a key from other voters, and return whether it is lost. Raises `Unavailable` if storing it
+        fails.
+        """
         is_certain = True
         for voter in self._voters():
             if voter == self._node.node_id:
@@ -182,7 +188,7 @@ class WorkloadKeyManager:
         return is_certain or self._clock() - self._missed_since.setdefault(id, self._clock()) > _LOST_AFTER_S
 
     async def _delete_unused(self) -> None:
-        """A key that signs nothing any more, or is here without a vote, is removed."""
+        """Delete the keys that no longer sign, and all keys if this node is no longer a voter."""
         now, required, ids = self._clock(), self._required_key_ids(), self._keyring.ids
         self._retained_until = {
             id: now if id in required else self._retained_until.get(id, now + _UNREFERENCED_GRACE_S)
@@ -190,12 +196,12 @@ class WorkloadKeyManager:
         }
         expired = [id for id, until in self._retained_until.items() if until < now]
         if expired:
-            await self._coordinator.read_barrier()  # a replica that is behind would remove what is to come
+            await self._coordinator.read_barrier()  # A lagging replica would delete an upcoming key.
             for id in expired:
                 if id not in self._required_key_ids():
                     await self._keyring.drop(id)
 
-    # ---- while this node leads ----------------------------------------------------------------------------------
+    # ---- rotation on the leader ----------------------------------------------------------------------------
 
     async def _advance_rotation(self, lost: list[str]) -> None:
         leader, settings = self._coordinator, self._node.names
@@ -216,7 +222,8 @@ class WorkloadKeyManager:
 
     async def _publish_new(self) -> None:
         node, leader, issuer_state = self._node, self._coordinator, self._issuer_state
-        if self._new is None or self._new_for != issuer_state.revision:  # a voter may have been revoked since
+        # A voter may have been revoked since.
+        if self._new is None or self._new_for != issuer_state.revision:
             self._new, self._new_for = (
                 await asyncio.to_thread(WorkloadPrivateKeys.generate),
                 issuer_state.revision,
@@ -237,7 +244,10 @@ class WorkloadKeyManager:
         self._new = None
 
     async def _distribute(self, keys: WorkloadPrivateKeys) -> None:
-        """Returns when a majority has them; the others ask when the log names them. Raises Unavailable."""
+        """Send the keys to the voters, and return once a majority has them. Raises `Unavailable`.
+
+        The other voters fetch them when the log refers to them.
+        """
         others = [voter for voter in self._voters() if voter != self._node.node_id]
         witnesses = len(self._node.witnesses())
         lacking = (len(others) + witnesses + 1) // 2
@@ -257,7 +267,7 @@ class WorkloadKeyManager:
             raise Unavailable(f"fewer than a majority of the voters keep a new key: {reason}")
 
     async def _send_keys(self, voter: str, keys: WorkloadPrivateKeys) -> str:
-        """Why it does not have them; "" when it does."""
+        """Send the keys to one voter. Return the error message, or "" on success."""
         try:
             await self._node.calls.call(voter, STORE_KEYS, keys.pem(), timeout_s=_CALL_S)
         except ThaiyyalError as error:
@@ -277,7 +287,7 @@ class WorkloadKeyManager:
             },
         )
 
-    # ---- for other voters ---------------------------------------------------------------------------------------
+    # ---- requests from other voters ------------------------------------------------------------------------
 
     async def _store(self, keys: WorkloadPrivateKeys) -> None:
         if keys.id not in self._keyring.ids:
@@ -293,7 +303,7 @@ class WorkloadKeyManager:
         return b""
 
     async def _on_fetch(self, caller: str, payload: bytes) -> bytes:
-        """`payload`: the id of a key."""
+        """Return the private keys whose ID is in `payload`, if the caller is a voter and not a witness."""
         await self._coordinator.read_barrier()
         if caller not in self._voters():
             raise Forbidden(

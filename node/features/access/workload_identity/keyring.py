@@ -1,4 +1,4 @@
-"""The private keys on the disk of one voter: `step-keys/ID.key`, for its owner alone. Whole, or not there."""
+"""Stores a voter's private keys as `step-keys/ID.key`. Files are written atomically, with owner-only permissions."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ FOLDER: Final = "step-keys"
 
 
 class WorkloadKeyring:
-    """Owner of that folder, which is made with the first key."""
+    """Manages the key folder, which is created with the first key."""
 
     def __init__(self, data_dir: Path) -> None:
         self._folder = data_dir / FOLDER
         self._lock = asyncio.Lock()
         self._loaded: dict[str, WorkloadPrivateKeys] = {}
         self.ids = {path.stem for path in self._folder.glob("*.key")}
-        """Of those that are here."""
+        """The IDs of the keys on disk."""
 
     async def get(self, id: str) -> WorkloadPrivateKeys | None:
-        """None: it is not here. One that cannot be read is not here from then on."""
+        """Return the keys, or None if they are missing. An unreadable file counts as missing from then on."""
         if id in self.ids and id not in self._loaded:
             async with self._lock:
                 if id in self.ids and id not in self._loaded:
@@ -47,7 +47,7 @@ class WorkloadKeyring:
             )
 
     async def put(self, keys: WorkloadPrivateKeys) -> None:
-        """Durable when it returns. Raises Unavailable."""
+        """Store the keys durably. Raises `Unavailable`."""
         async with self._lock:
             try:
                 await asyncio.to_thread(self._write_file, keys)
@@ -59,7 +59,7 @@ class WorkloadKeyring:
             self.ids.add(keys.id)
 
     async def drop(self, id: str) -> None:
-        """Raises Unavailable."""
+        """Delete a key file. Raises `Unavailable`."""
         async with self._lock:
             try:
                 await asyncio.to_thread(self._path(id).unlink, missing_ok=True)

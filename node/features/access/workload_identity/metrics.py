@@ -1,4 +1,4 @@
-"""Of the names that this node has signed while it led; `signing.py` counts them."""
+"""Metrics for the credentials that this node signed or refused as the leader. `signer.py` counts them."""
 
 from __future__ import annotations
 

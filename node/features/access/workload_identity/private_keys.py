@@ -1,6 +1,6 @@
-"""The private keys, and what they sign: JWT-SVIDs and X.509-SVIDs. Whether a step may have one is asked before.
+"""The private keys that sign JWT-SVIDs and X.509-SVIDs. The caller must authorize the step first.
 
-Tokens are RS256: Microsoft Entra promises no other algorithm, and all others take it.
+Tokens use RS256, the only algorithm that Microsoft Entra guarantees. All other verifiers accept it too.
 """
 
 from __future__ import annotations
@@ -35,19 +35,22 @@ ALGORITHM: Final = "RS256"
 EXPONENT: Final = 65537
 _BITS: Final = 2048
 _BACKDATE_FRACTION: Final = 1 / 30
-"""Of its life a name has behind it when it is made: the clock of who verifies may be behind."""
+"""The fraction of its lifetime by which a credential is backdated, in case the verifier's clock is slow."""
 
 
 class WorkloadSubject(NamedTuple):
-    """Whom a name is for, as the leader knows it."""
+    """The step and attempt that a credential is issued to, according to the leader."""
 
     who: StepPrincipal
     execution: str
-    attempt: int  # which try, from 1
+    attempt: int  # Counts from 1.
 
 
 class WorkloadPrivateKeys:
-    """Both of one `Key`. The repr shows nothing of them. Making and reading them is too slow for the loop."""
+    """The private token key and CA key of one `WorkloadPublicKey`. The repr reveals neither.
+
+    Generating and parsing keys is too slow for the event loop.
+    """
 
     __slots__ = ("_ca_key", "_token_key", "id")
 
@@ -60,12 +63,12 @@ class WorkloadPrivateKeys:
 
     @classmethod
     def generate(cls) -> WorkloadPrivateKeys:
-        """New ones."""
+        """Generate new keys."""
         return cls(rsa.generate_private_key(EXPONENT, _BITS), ec.generate_private_key(ec.SECP256R1()))
 
     @classmethod
     def from_pem(cls, pem: bytes) -> WorkloadPrivateKeys:
-        """Raises ValueError; its text has nothing of the keys."""
+        """Parse both keys. Raises `ValueError`, whose message contains no key material."""
         try:
             first, second = split_keys(pem)
             token_key = serialization.load_pem_private_key(first, password=None)
@@ -76,12 +79,12 @@ class WorkloadPrivateKeys:
         return cls(token_key, read_key(second))
 
     def pem(self) -> bytes:
-        """For the disk of a voter, and for another voter over mutual TLS. Nobody else."""
+        """Serialize the keys, only for a voter's disk or for transfer to another voter over mutual TLS."""
         form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         return self._token_key.private_bytes(*form) + self._ca_key.private_bytes(*form)
 
     def public(self, domain: str, life_s: float, wall: float) -> WorkloadPublicKey:
-        """What is published of them."""
+        """Return the public token key and a new self-signed CA certificate."""
         name = _name(f"steps {self.id}")
         public_key = self._ca_key.public_key()
         authority = (
@@ -112,7 +115,7 @@ class WorkloadPrivateKeys:
         wall: float,
         life_s: float,
     ) -> str:
-        """Raises RequestInvalid for a name that is too long."""
+        """Return a signed JWT. Raises `RequestInvalid` if the SPIFFE ID is too long."""
         not_before, not_after = _validity_period(wall, life_s)
         claims = {
             "iss": names.issuer,
@@ -126,7 +129,7 @@ class WorkloadPrivateKeys:
             "workflow": bearer.who.workflow or INLINE_WORKFLOW.name,
             "step": bearer.who.step,
             "execution": bearer.execution,
-            "attempt": str(bearer.attempt),  # Vault maps no number to the metadata of a login
+            "attempt": str(bearer.attempt),  # Vault cannot map a number to login metadata.
         }
         header = {"alg": ALGORITHM, "kid": self.id, "typ": "JWT"}
         signed = f"{base64url(json.encode(header))}.{base64url(json.encode(claims))}"
@@ -142,7 +145,7 @@ class WorkloadPrivateKeys:
         wall: float,
         life_s: float,
     ) -> str:
-        """PEM. Raises RequestInvalid for a name that is too long."""
+        """Return a signed certificate in PEM format. Raises `RequestInvalid` if the SPIFFE ID is too long."""
         assert names.now is not None, "these keys sign"
         not_before, not_after = _validity_period(wall, life_s)
         uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -167,7 +170,7 @@ class WorkloadPrivateKeys:
 
 
 def base64url(data: bytes) -> str:
-    """As JOSE has it."""
+    """Encode as unpadded base64url, as JOSE requires."""
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 

@@ -1,5 +1,8 @@
-"""What nodes say to each other about names. Four are calls of their own: it matters there which node asks, and the
-answer needs what only the leader's disk has."""
+"""The messages that nodes exchange for workload identity.
+
+Four are dedicated RPC methods instead of queries, because they depend on the calling node or on keys that exist only on
+disk.
+"""
 
 from __future__ import annotations
 
@@ -16,30 +19,30 @@ from node.worker.messages import TaskKey
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-SIGN: Final = "names.sign"  # of the leader: Wanted -> Signed
-PUBLISHED: Final = "names.published"  # of the leader: nothing -> Published
-STORE_KEYS: Final = "names.keep"  # by the leader, of a voter: keys (PEM) -> nothing
-FETCH_KEYS: Final = "names.give"  # between voters: the id of a key -> keys (PEM)
+SIGN: Final = "names.sign"  # To the leader: returns a `WorkloadCredential`.
+PUBLISHED: Final = "names.published"  # To the leader: returns `PublishedWorkloadKeys`.
+STORE_KEYS: Final = "names.keep"  # Leader to voter: keys (PEM) -> nothing.
+FETCH_KEYS: Final = "names.give"  # Between voters: key ID -> keys (PEM).
 
 
 class WorkloadCredentialRequest(Struct, frozen=True, array_like=True):
-    """A name for a step of an attempt. Whose attempt that is the leader knows itself."""
+    """A request for a step's token or certificate. The leader determines the attempt's tenant and workflow itself."""
 
     key: TaskKey
     step: str
     audience: str
-    request: str = ""  # for a certificate (PEM), of which only the public key counts
+    request: str = ""  # A CSR (PEM). Only its public key is used.
 
 
 class WorkloadCredential(Struct, frozen=True, array_like=True):
-    """A token, or a certificate (PEM) with those of the CAs."""
+    """A token, or a certificate together with the CA certificates in PEM format."""
 
     text: str
     authorities: str = ""
 
 
 class PublishedWorkloadKeys(Struct, frozen=True, array_like=True):
-    """With the times by which the leader goes."""
+    """The issuer state, with the leader's rotation settings."""
 
     names: state.WorkloadIssuerState
     notice_s: float
@@ -47,7 +50,7 @@ class PublishedWorkloadKeys(Struct, frozen=True, array_like=True):
 
 
 class RotateWorkloadKeysRequest(Mutation[None], frozen=True, tag=167):
-    """See `state.ReplaceNameKeys`."""
+    """Request a key rotation. See `RotateWorkloadKeys`."""
 
     at_once: bool
 
@@ -56,7 +59,7 @@ class RotateWorkloadKeysRequest(Mutation[None], frozen=True, tag=167):
 
 
 class ReportWorkloadIssuer(Mutation[None], frozen=True, tag=168):
-    """See `state.SetIssuer`. The address of a node only takes the place of its earlier one."""
+    """Report the issuer URL (see `SetWorkloadIssuer`). A node's own URL only replaces that node's previous URL."""
 
     issuer: str
     node: str

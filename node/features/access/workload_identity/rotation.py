@@ -1,10 +1,11 @@
-"""How the keys of steps' names are replaced without one token being refused. Pure.
+"""The pure state machine that rotates workload identity keys without invalidating any token.
 
-    made, on a majority of the voters ──► next ── notice_s ──► now ── key_life_s ──► before ── 2 × life_s ──► gone
-                                          └────────────────── published ──────────────────────┘
+    on a majority ──► next ── notice_s ──► now ── key_life_s ──► before ── 2 × life_s ──► removed
+                      └────────────────── published ──────────────────────┘
 
-Who verifies cannot be asked whether it knows a key, as members can (node/cluster/rotation.py): so time decides. Only
-where no key can sign does one begin without notice: the first, and the one after a key that leaked or was lost.
+Unlike cluster members (`node/cluster/pki/rotation.py`), verifiers cannot be asked whether they know a key, so rotation
+is driven by time. A key becomes active without notice only if no other key can sign: at first use, or after a key was
+leaked or lost.
 """
 
 from __future__ import annotations
@@ -18,9 +19,12 @@ from node.cluster.workload_identity_settings import NameSettings
 from node.features.access.workload_identity.state import WorkloadIssuerState, WorkloadPublicKey
 
 RETIRED_KEYS_MAX: Final = 6
-"""Old keys that are published; then the next one waits."""
+"""The maximum number of published retired keys. At the limit, the next key waits."""
 _MIN_UPTIME_FRACTION: Final = 1 / 24
-"""Of the notice: so long the leader has been up before a key begins. A cluster that was off has published nothing."""
+"""The fraction of the notice period that the leader must have been running before it activates a key.
+
+A cluster publishes nothing while it is down.
+"""
 
 
 def next_step(
@@ -31,7 +35,9 @@ def next_step(
     uptime_s: float,
     lost: Collection[str] = (),
 ) -> WorkloadIssuerState | None:
-    """What should be so next, with the keys that there are; None: it is so. `lost`: ids of keys that no voter has."""
+    """Return the next state using the existing keys, or None if nothing changes. `lost` lists key IDs that no voter
+    has.
+    """
     found = replace(issuer_state, before=tuple([key for key in issuer_state.before if now < ends_at(key)]))
     if found.next is not None and found.next.id in lost:
         found = replace(found, next=None, is_new_wanted=True)
@@ -50,7 +56,9 @@ def next_step(
 def needs_new_key(
     issuer_state: WorkloadIssuerState, now: float, settings: NameSettings, *, is_needed: bool
 ) -> bool:
-    """Is a new one to be made? `is_needed`: somebody waits for a name, or for the documents."""
+    """Return whether to generate a key. `is_needed` means that a caller is waiting for a credential or the
+    documents.
+    """
     if issuer_state.now is None:
         return is_needed
     if issuer_state.next is not None:
@@ -62,19 +70,19 @@ def needs_new_key(
 
 
 def with_key(issuer_state: WorkloadIssuerState, key: WorkloadPublicKey, now: float) -> WorkloadIssuerState:
-    """After `wants_key`, when a majority of the voters has it."""
+    """Return the state with a new key. Call this after `needs_new_key`, once a majority of voters has the key."""
     key = replace(key, since=now)
     issuer_state = replace(issuer_state, revision=issuer_state.revision + 1, is_new_wanted=False)
     return replace(issuer_state, now=key) if issuer_state.now is None else replace(issuer_state, next=key)
 
 
 def signs_at(key: WorkloadPublicKey, settings: NameSettings) -> float:
-    """Of the next one."""
+    """Return the time at which the next key may start signing."""
     return key.since + settings.notice_s
 
 
 def ends_at(key: WorkloadPublicKey) -> float:
-    """Of an old one: its last token has ended, and as long again for clocks that differ."""
+    """Return when a retired key is unpublished: after one token lifetime, plus another for clock skew."""
     return key.since + 2 * key.life_s
 
 

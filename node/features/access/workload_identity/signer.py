@@ -1,7 +1,7 @@
-"""The leader signs a name, once it knows that the attempt runs on the node that asks, and that the rules permit it.
+"""Signs a credential on the leader, if the attempt runs on the requesting node and the policies allow it.
 
-Nothing that the asker says is believed: tenant, workflow and the steps of the task are those that the leader has handed
-out itself. So a worker that was broken into gets the names of what it was given, for the audiences that these may have.
+The requester is not trusted: the tenant, workflow and steps come from the leader's own task assignment. A compromised
+worker can therefore obtain only the identities of its assigned tasks, for their permitted audiences.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from node.worker.broker.access_broker import StepRefused, refusal_text
 from node.worker.broker.runner_requests import thing_chars_max
 
 names_per_s_max: Final = 20
-"""Tokens and certificates of one attempt."""
+"""The limit on tokens and certificates per second for one attempt."""
 _REQUEST_BYTES_MAX: Final = 64 * 1024
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -47,28 +47,27 @@ _decode: Final = msgspec.msgpack.Decoder(WorkloadCredentialRequest).decode
 
 
 class AttemptElsewhere(StepRefused):
-    """The leader has given no such attempt to the node that asks."""
+    """The leader did not assign this attempt to the requesting node."""
 
     code = "attempt_elsewhere"
 
 
 class AttemptOver(ThaiyyalError):
-    """It still runs, and nothing follows from it any more."""
+    """The attempt is still running, but its result will no longer be used."""
 
     code = "attempt_over"
     definite = True
 
 
 class WorkloadCredentialSigner:
-    """Of one node with a replica; it answers while that leads."""
+    """Serves signing requests while its node is the leader."""
 
     def __init__(self, node: NodeContext, coordinator: Coordinator, key_manager: WorkloadKeyManager) -> None:
         self._node = node
         self._coordinator = coordinator
         self._key_manager = key_manager
-        self._rates = CallerRateLimiter(
-            asyncio.get_running_loop().time
-        )  # for a node that does not count itself
+        # In case a node does not enforce the limit.
+        self._rates = CallerRateLimiter(asyncio.get_running_loop().time)
         self.signed_total = 0
         self.refused_total = 0
         node.calls.serve(SIGN, self._on_sign)
@@ -97,7 +96,7 @@ class WorkloadCredentialSigner:
                 issuer_state, subject.who, read_csr(request.request.encode()), **span
             )
             signed = WorkloadCredential(certificate, documents.authorities(issuer_state))
-        else:  # RSA takes a millisecond
+        else:  # RSA takes a millisecond, so use a thread.
             signed = WorkloadCredential(
                 await asyncio.to_thread(
                     partial(keys.sign_token, issuer_state, subject, request.audience, **span)
@@ -107,14 +106,16 @@ class WorkloadCredentialSigner:
         return _encode(signed)
 
     async def _confirm_leading(self) -> None:
-        """One that was deposed, and does not know it, has old rules and old keys."""
+        """Confirm leadership, because a deposed leader may unknowingly have stale policies and keys."""
         if self._coordinator.is_leading:
             await self._coordinator.read_barrier()
         if not self._coordinator.is_leading:
             raise NotLeader(f"{self._node.node_id} does not lead; nothing was signed")
 
     def _authorize(self, caller: str, request: WorkloadCredentialRequest) -> WorkloadSubject:
-        """Raises StepRefused, which the audit log has; AttemptOver, Unavailable."""
+        """Authorize a request and return its subject. Raises `StepRefused` (audited), `AttemptOver` or
+        `Unavailable`.
+        """
         try:
             ready = self._attempt(caller, request)
             x = ready.execution

@@ -1,4 +1,4 @@
-"""What a step is called outside: `spiffe://DOMAIN/TENANT/WORKFLOW/STEP`. Pure."""
+"""Builds the SPIFFE ID of a step: `spiffe://DOMAIN/TENANT/WORKFLOW/STEP`."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from node.authorization.step_evaluator import StepPrincipal
 from node.errors import RequestInvalid
 
 id_bytes_max: Final = 2048
-"""SPIFFE's own limit."""
-_COMMON_NAME_CHARS_MAX: Final = 64  # X.509's
+"""The length limit in the SPIFFE specification."""
+_COMMON_NAME_CHARS_MAX: Final = 64  # The X.509 limit.
 _UNSAFE_BYTE: Final = re.compile(rb"[^A-Za-z0-9_-]")
 
 
 def spiffe_id(domain: str, who: StepPrincipal) -> str:
-    """No other step has the same. Raises RequestInvalid for one that is too long."""
+    """Return the step's unique SPIFFE ID. Raises `RequestInvalid` if it is too long."""
     found = f"spiffe://{domain}/{_path(who)}"
     if len(found) > id_bytes_max:
         raise RequestInvalid(
@@ -28,7 +28,10 @@ def spiffe_id(domain: str, who: StepPrincipal) -> str:
 
 
 def common_name(who: StepPrincipal) -> str:
-    """For servers that go by a certificate's subject, as PostgreSQL does: the path, a long one ending in its hash."""
+    """Return the common name, for servers such as PostgreSQL that authenticate by certificate subject.
+
+    It is the path of the SPIFFE ID. A long path is truncated and ends with its hash.
+    """
     path = _path(who)
     if len(path) <= _COMMON_NAME_CHARS_MAX:
         return path
@@ -41,6 +44,6 @@ def _path(who: StepPrincipal) -> str:
 
 
 def _escape_segment(text: str) -> str:
-    """SPIFFE has no `%`: every other byte than a letter, a digit, `_` and `-` is a dot and two hexadecimal digits."""
+    """Escape each byte except letters, digits, `_` and `-` as a dot and two hex digits. SPIFFE does not allow `%`."""
     data = text.encode("utf-8", "surrogatepass")
     return _UNSAFE_BYTE.sub(lambda found: b".%02X" % found[0][0], data).decode() or ".-"

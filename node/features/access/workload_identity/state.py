@@ -1,4 +1,4 @@
-"""Who issues the names of steps, and the public halves of the keys. The private ones are in no log."""
+"""The replicated issuer and public keys for workload identity. Private keys never enter the Raft log."""
 
 from __future__ import annotations
 
@@ -18,47 +18,50 @@ _ROW_KEY: Final = "issuer"
 
 
 class WorkloadPublicKey(Struct, frozen=True, array_like=True):
-    """One for tokens and one for certificates, which come and go together."""
+    """A public token key and a CA certificate, which are rotated together."""
 
     id: str
-    modulus: bytes  # of the RSA key of tokens
-    authority: str  # the certificate (PEM) of the CA
-    life_s: float  # nothing that it signs lasts longer
-    since: float = 0.0  # cluster time at which it was published, began to sign, or ceased to
+    modulus: bytes  # The RSA modulus of the token key.
+    authority: str  # The CA certificate (PEM).
+    life_s: float  # The maximum lifetime of its credentials.
+    since: float = 0.0  # Cluster time of its publication, activation or retirement.
 
 
 class WorkloadIssuerState(Struct, frozen=True, array_like=True):
-    """It belongs to the cluster. Domain and issuer outlive a restore, so that what others were told stays true."""
+    """The cluster's issuer and keys.
+
+    The trust domain and a configured issuer survive a restore, so that the configuration of verifiers stays valid.
+    """
 
     revision: int = 0
-    domain: str = ""  # of SPIFFE ids: the id of the cluster that needed names first
+    domain: str = ""  # The SPIFFE trust domain: the ID of the cluster that first used it.
     issuer: str = ""
-    issuer_node: str = ""  # whose address that is; "": the operator has chosen it
-    next: WorkloadPublicKey | None = None  # published, and signs nothing yet
+    issuer_node: str = ""  # The node whose URL is the issuer, or "" if configured.
+    next: WorkloadPublicKey | None = None  # Published, but not signing yet.
     now: WorkloadPublicKey | None = None
-    before: tuple[WorkloadPublicKey, ...] = ()  # still published; the oldest first
+    before: tuple[WorkloadPublicKey, ...] = ()  # Retired but still published, oldest first.
     is_new_wanted: bool = False
 
     def published(self) -> list[WorkloadPublicKey]:
-        """The one that signs first."""
+        """Return all published keys, starting with the active one."""
         return [key for key in (self.now, self.next, *self.before) if key is not None]
 
     def private_key_ids(self) -> list[str]:
-        """Ids of those whose private halves voters have."""
+        """Return the IDs of the keys whose private parts the voters store."""
         return [key.id for key in (self.now, self.next) if key is not None]
 
     def without_keys(self) -> WorkloadIssuerState:
-        """Nothing that they have signed is taken any more."""
+        """Return the state with all keys withdrawn, which invalidates everything that they signed."""
         return WorkloadIssuerState(self.revision + 1, self.domain, self.issuer, self.issuer_node)
 
 
 class WorkloadIssuerRows(Rows[str, WorkloadIssuerState]):
-    """One row, once somebody has needed a name."""
+    """A table with a single row, which is created on first use."""
 
     __slots__ = ()
 
     def reset_after_recovery(self) -> None:
-        """See Rows. The keys were those of other voters, and so was an address that nobody has chosen."""
+        """Drop the keys, and an issuer URL that was not configured, because both belonged to the previous voters."""
         if _ROW_KEY in self:
             issuer_state = self[_ROW_KEY].without_keys()
             self[_ROW_KEY] = (
@@ -66,7 +69,7 @@ class WorkloadIssuerRows(Rows[str, WorkloadIssuerState]):
             )
 
     def voter_revoked(self) -> None:
-        """See Rows."""
+        """Withdraw all keys, because the revoked voter may have copies."""
         if _ROW_KEY in self:
             self[_ROW_KEY] = self[_ROW_KEY].without_keys()
 
@@ -76,12 +79,12 @@ _EMPTY: Final = WorkloadIssuerState()
 
 
 def get_issuer_state(state: State) -> WorkloadIssuerState:
-    """As they are."""
+    """Return the current issuer state, which is empty before first use."""
     return WORKLOAD_ISSUER.of(state).get(_ROW_KEY, _EMPTY)
 
 
 class SetWorkloadIssuerState(InternalCommand, frozen=True, tag=166):
-    """The next step of the leader (rotation.py), thought out for the revision before this one."""
+    """Apply a step of `rotation.py`. The command is refused unless it was computed from the current revision."""
 
     feature_level = LEVEL
     names: WorkloadIssuerState
@@ -93,7 +96,7 @@ class SetWorkloadIssuerState(InternalCommand, frozen=True, tag=166):
 
 
 class RotateWorkloadKeys(Command, frozen=True, tag=167):
-    """Have a new key published. `at_once`: and withdraw all others."""
+    """Request a new key. With `at_once`, also withdraw all existing keys."""
 
     feature_level = LEVEL
     at_once: bool
@@ -112,7 +115,7 @@ class RotateWorkloadKeys(Command, frozen=True, tag=167):
 
 
 class SetWorkloadIssuer(Command, frozen=True, tag=168):
-    """A voter was started with this one. `node`: as `Names.issuer_node`."""
+    """Set the issuer URL that a voter was started with. `node` becomes `WorkloadIssuerState.issuer_node`."""
 
     feature_level = LEVEL
     issuer: str

@@ -1,6 +1,6 @@
-"""Rows leave and come: export, foreign logs, and the files for a copy elsewhere.
+"""Exports, imported event logs, and file downloads for external copies of the tables. Start with `api.py`.
 
-exporting.py, xes_writing.py, ocel_writing.py    the tables become a file, in a reader
-xes_reading.py, cases.py, importing.py           a foreign log becomes a part, in a reader
-state.py, logs.py                                which logs there are, and how each voter gets them
+table_export.py, xes_writer.py, ocel_writer.py     write an export file, in a reader process
+xes_reader.py, case_converter.py, xes_import.py    convert a log into a part, in a reader process
+state.py, log_replicator.py                        list the logs, and copy them to each voter
 """

@@ -1,4 +1,4 @@
-"""What readers do for exports, imports and copies."""
+"""The analytics queries for exports, imports and file downloads."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ if TYPE_CHECKING:
     from node.features.analytics.process.tables import AnalyticsViews
 
 UPLOAD_FILE: Final = "upload"
-"""The file that a client has sent, in a folder of work."""
+"""The name of a client's uploaded file in a working folder."""
 _OUTPUT_FILE: Final = "out"
 
 Format = Literal["parquet", "csv", "xes", "ocel"]
 
 
 class ExportSummary(Struct, frozen=True):
-    """`counts`: of rows, or of what else the format has."""
+    """The size of an export. `counts` has the number of rows, or of the format's own items, such as events."""
 
     counts: dict[str, int]
     bytes: int
 
 
 class ExportExecutions(AnalyticsQuery[ExportSummary], frozen=True, tag="Export"):
-    """Leaves a file. `workflow` None: all. Raises TooLarge."""
+    """Writes an export file. If `workflow` is None, all workflows are included. Raises TooLarge."""
 
     s_max = limits.export_s_max
     format: Format
@@ -77,8 +77,10 @@ class ExportExecutions(AnalyticsQuery[ExportSummary], frozen=True, tag="Export")
 
 
 class ReadXes(AnalyticsQuery[ConvertedLog], frozen=True):
-    """Leaves the files of a part. `folder` has the UPLOAD; its name is the log's id. Raises RequestInvalid,
-    TooLarge."""
+    """Converts an uploaded XES file into the files of a part.
+
+    `folder` contains the `UPLOAD_FILE`, and its name becomes the log's ID. Raises RequestInvalid or TooLarge.
+    """
 
     s_max = limits.import_s_max
     needs_tables = False
@@ -94,7 +96,7 @@ class ReadXes(AnalyticsQuery[ConvertedLog], frozen=True):
 
 
 class ListParts(AnalyticsQuery[list[TablePart]], frozen=True):
-    """The valid ones. Raises Forbidden and TooLarge."""
+    """Lists the valid parts. Raises Forbidden or TooLarge."""
 
     def answer(self, tables: AnalyticsViews) -> list[TablePart]:
         _check_unrestricted(tables)
@@ -105,7 +107,7 @@ class ListParts(AnalyticsQuery[list[TablePart]], frozen=True):
 
 
 class GetPartFile(AnalyticsQuery[int], frozen=True, tag="GiveFile"):
-    """Leaves one file of a valid part, and gives its size. Raises Forbidden and NotFound."""
+    """Outputs one file of a valid part, and returns its size. Raises Forbidden or NotFound."""
 
     part: str
     table: str
@@ -125,7 +127,8 @@ class GetPartFile(AnalyticsQuery[int], frozen=True, tag="GiveFile"):
                 "this voter has no such file; it may have been merged with others: list them again"
             )
         path = parts[0].path(self.table)
-        if not is_file_intact(path, files[0]):  # for this cause the reader has it set aside, and made again
+        # The IOException cause makes the reader report the file for quarantine and repair.
+        if not is_file_intact(path, files[0]):
             raise Unavailable("the file is damaged") from duckdb.IOException(path.name)
         try:
             os.link(path, tables.work / _OUTPUT_FILE)

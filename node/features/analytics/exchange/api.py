@@ -1,4 +1,4 @@
-"""/v1/analytics/export, /logs and /files."""
+"""Routes for /v1/analytics/export, /v1/analytics/logs and /v1/analytics/files."""
 
 from __future__ import annotations
 
@@ -94,18 +94,18 @@ _ALL_TENANTS: Final = query("all_tenants", _FLAG, "Of all tenants; it needs a ro
 _LOG_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}", re.ASCII)
 _FILE_NAME: Final = re.compile(r"([0-9a-f]{16})\.([a-z]{1,20})\.parquet", re.ASCII)
 _WITHHELD_IN_HEADER_MAX: Final = 3
-_GAPS_IN_HEADER_MAX: Final = 8  # proxies take 4 KiB of headers
+_GAPS_IN_HEADER_MAX: Final = 8  # Proxies accept 4 KiB of headers.
 
 
 class _TransferLimiter:
-    """What is under way at this node, by tenant."""
+    """Limits the exports, downloads and imports that run on this node, per tenant and in total."""
 
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
 
     @contextlib.contextmanager
     def acquire(self, tenant: str) -> Iterator[None]:
-        """Raises Overloaded."""
+        """Hold a transfer slot while the block runs. Raises Overloaded if none is free."""
         for count, count_max, limit in (
             (self._counts[tenant], limits.transfers_of_tenant_max, "transfers_of_tenant_max"),
             (self._counts.total(), limits.transfers_max, "transfers_max"),
@@ -128,7 +128,7 @@ async def _stream(
     headers: Callable[[AnalyticsResult[A]], bytes],
     at: str = "",
 ) -> AnyReply:
-    """The file that an inquiry leaves. What goes wrong before it is whole is told by a status."""
+    """Stream the file that a query produces. An error before the file is complete becomes an HTTP status."""
 
     async def pieces() -> AsyncGenerator[bytes, None]:
         with call.server.singleton(_TransferLimiter).acquire(call.caller.tenant):
@@ -138,7 +138,7 @@ async def _stream(
                 try:
                     async for chunk in chunks:
                         yield chunk
-                except ThaiyyalError as error:  # the client is to see that it is cut off
+                except ThaiyyalError as error:  # The client must notice that the file is truncated.
                     raise ConnectionResetError(error.message) from error
 
     stream = pieces()
@@ -170,9 +170,10 @@ async def _stream(
     is_audited=True,
 )
 async def export(call: Call) -> AnyReply:
-    """Executions that have ended, as a file: Parquet, CSV, XES or OCEL 2.0.
+    """Export ended executions as a Parquet, CSV, XES or OCEL 2.0 file.
 
-    The header X-Thaiyyal-Export has its `counts`, `bytes`, `complete_until`, `gaps`, `withheld` and `node`, as JSON.
+    The X-Thaiyyal-Export header contains a JSON object with `counts`, `bytes`, `complete_until`, `gaps`, `withheld` and
+    `node`.
     """
     analytics_query = _parse_export(call.query())
     kind, extension = _TYPES[analytics_query.format]
@@ -238,9 +239,9 @@ def _one_of(values: QueryParameters, name: str, known: Sequence[str]) -> Any:
     row="analytics_logs name",
 )
 async def put_log(call: Call) -> AnyReply:
-    """Import an event log in XES, packed by gzip or not: the tables have it as the workflow `log/NAME`.
+    """Import an XES event log, optionally gzip-compressed, as the workflow `log/NAME`.
 
-    It is answered when the voters have it, a majority at least. The same file may be sent again.
+    The response is sent once at least a majority of the voters have the log. It is safe to send the same file again.
     """
     replaces, name, tables = call.query().flag("replace"), _log_name(call), tables_of(call)
     call.check_level(ANALYTICS_LEVEL, "imported logs")
@@ -281,7 +282,10 @@ async def _receive(call: Call, path: Path) -> None:
 
 
 async def _register_and_replicate(call: Call, put: PutImportedLogMutation) -> ImportedLog:
-    """Raises Conflict, and OutcomeUnknown where fewer than a majority of the voters say that they have it."""
+    """Register an imported log, and wait for the voters to copy it.
+
+    Raises Conflict, or OutcomeUnknown if fewer than a majority of the voters confirm their copy.
+    """
     log = await call.call_leader(put)
     reasons = await call.node.service(AnalyticsService).logs.sync_voters(log.id)
     if not is_majority(reasons):
@@ -301,7 +305,7 @@ async def _register_and_replicate(call: Call, put: PutImportedLogMutation) -> Im
     resource="Some",
 )
 async def get_logs(call: Call) -> AnyReply:
-    """The event logs that were imported, by name."""
+    """List the imported event logs by name."""
     call.query()
     call.check_level(ANALYTICS_LEVEL, "imported logs")
     logs = await call.call_leader(ListImportedLogs(call.caller.tenant))
@@ -318,7 +322,7 @@ async def get_logs(call: Call) -> AnyReply:
     row="analytics_logs name",
 )
 async def delete_log(call: Call) -> AnyReply:
-    """Delete an imported log, with its rows. A voter that is away drops them when it is back."""
+    """Delete an imported log and its rows. An offline voter deletes them when it returns."""
     call.query()
     id = await call.call_leader(DeleteImportedLogMutation(call.caller.tenant, _log_name(call)))
     await call.node.service(AnalyticsService).logs.sync_voters(id)
@@ -343,7 +347,7 @@ def _log_object(name: str, log: ImportedLog) -> dict[str, Any]:
     }
 
 
-# --- files, for a copy elsewhere -------------------------------------------------------------------------
+# --- files for external copies ------------------------------------------------------------------------------
 
 
 @Route(
@@ -357,7 +361,7 @@ def _log_object(name: str, log: ImportedLog) -> dict[str, Any]:
     is_audited=True,
 )
 async def get_files(call: Call) -> AnyReply:
-    """The Parquet files that are valid on one voter now; for a caller who may read all workflows."""
+    """List the current Parquet files of one voter. The caller must be allowed to read all workflows."""
     values, tables = call.query(), tables_of(call)
     rows = tenant_scope_of(call, all_tenants=values.flag("all_tenants"))
     found = await tables.run_query(ListParts(), rows, at=await _voter(call, values))
@@ -394,7 +398,7 @@ async def get_files(call: Call) -> AnyReply:
     is_audited=True,
 )
 async def get_file(call: Call) -> AnyReply:
-    """One of these files, as long as it is valid."""
+    """Download one of a voter's Parquet files, if it is still current."""
     values, name = call.query(), call.parameters["name"]
     rows = tenant_scope_of(call, all_tenants=values.flag("all_tenants"))
     if not values.get("node"):

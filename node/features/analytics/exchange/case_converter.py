@@ -1,9 +1,11 @@
-"""The traces of a foreign log become rows; pure.
+"""Converts the traces of an imported event log into rows. This module does no I/O.
 
-`path` has every event, in the order of the file. A row of `steps` is one carrying out of an activity: the events
-`schedule`, `start` and `complete` of one name are one row, and an event without such others is a row that took no time.
-The critical path goes back from the last end, each time to the last row that had ended when this one began. The time
-between them is `waited_s`, or from `schedule` on `queued_s`: a log does not say what was waited for.
+`path` lists every event in file order. A row in `steps` is one instance of an activity: the `schedule`, `start` and
+`complete` events with the same name form one row. An unmatched event becomes a row with zero duration.
+
+The critical path starts at the row that ended last, and repeatedly goes back to the last row that had ended when the
+current one started. A log does not record what was waited for, so the time between two rows counts as `waited_s`, or as
+`queued_s` from the `schedule` event onward.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ NOTES: Final = {
 UNNAMED: Final = "(without a name)"
 facts_max: Final = 20
 fact_bytes_max: Final = 200
-"""Both as of a workflow."""
+"""The size limit of a fact. This limit and `facts_max` match those for a workflow's facts."""
 
 _STATUSES: Final = ("completed", "failed", "cancelled", "terminated")
 _STATUS_BY_END_TRANSITION: Final = {
@@ -59,20 +61,20 @@ _INTERMEDIATE_TRANSITIONS: Final = ("assign", "reassign", "suspend", "resume")
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
 _SLASHES: Final = re.compile(r"^([0-9]{4})/([0-9]{2})/")
-_ZONE_NAME: Final = re.compile(r"\[[\w/+-]+\]$")  # of Java's ZonedDateTime, behind the offset
+_ZONE_NAME: Final = re.compile(r"\[[\w/+-]+\]$")  # Java's ZonedDateTime appends this to the offset.
 _MIDNIGHT: Final = re.compile(r"(?<=[T ])24(?=:00:00)")
 
 
 @dataclass(slots=True)
 class _ActivityInstance:
-    """One carrying out of an activity; times in microseconds."""
+    """One instance of an activity. Times are in microseconds."""
 
     name: str
     ended: int
     scheduled: int | None = None
     started: int | None = None
     resource: str | None = None
-    status: str = "stopped"  # unless its end is in the log
+    status: str = "stopped"  # Replaced if the log has an end event.
 
     @property
     def began(self) -> int:
@@ -80,7 +82,7 @@ class _ActivityInstance:
 
 
 class CaseConverter:
-    """Of one log. `notes` counts what was not as XES wants it, by NOTES."""
+    """Converts the cases of one log. `notes` counts deviations from XES, by the keys of `NOTES`."""
 
     def __init__(self, tenant: str, workflow: str) -> None:
         self._tenant = tenant
@@ -90,7 +92,7 @@ class CaseConverter:
         self.notes: Counter[str] = Counter()
 
     def add(self, trace: XesTrace, rows: RowBatch) -> None:
-        """Raises RequestInvalid and TooLarge."""
+        """Append the rows of one trace to `rows`. Raises RequestInvalid or TooLarge."""
         if not trace.events:
             self.notes["empty_cases"] += 1
             return
@@ -153,13 +155,13 @@ class CaseConverter:
 
     def _time(self, event: XesEvent, key: str) -> int | None:
         text = event.attributes.get(key, "").strip()
-        if not text or text == "NaT":  # pandas has written it
+        if not text or text == "NaT":  # pandas writes NaT for a missing time.
             return None
         try:
             parsed = datetime.fromisoformat(text)
         except ValueError:
             parsed = _parse_nonstandard_time(event.line, text)
-        if parsed.year in (1, 9999):  # databases and .NET say "never" so
+        if parsed.year in (1, 9999):  # Databases and .NET use these years for "never".
             return None
         if parsed.tzinfo is None:
             self.notes["zoneless_times"] += 1
@@ -169,7 +171,7 @@ class CaseConverter:
     def _activity_instances(
         self, events: list[XesEvent], path: list[str], times: list[int]
     ) -> list[_ActivityInstance]:
-        """In the order of their ends."""
+        """Group events into activity instances, ordered by end time."""
         instances: list[_ActivityInstance] = []
         pending: dict[tuple[str, str], tuple[deque[_ActivityInstance], deque[_ActivityInstance]]] = {}
         for at in sorted(range(len(events)), key=times.__getitem__):
@@ -219,7 +221,7 @@ class CaseConverter:
 
 
 def _build_step_rows(execution: ExecutionRow, instances: list[_ActivityInstance]) -> list[StepRow]:
-    """`whole` gets its kinds of time."""
+    """Return the step rows of a case, and set the time categories of its execution row."""
     ends = [instance.ended for instance in instances]
     before = [bisect_right(ends, instance.began, hi=at) - 1 for at, instance in enumerate(instances)]
     steps = []

@@ -1,8 +1,8 @@
-"""Each voter has the imported logs that the replicated rows name, and no others.
+"""Makes sure that each voter has exactly the imported logs that the replicated state lists.
 
-It compares when the rows change, and when its files do: so a new voter gets them, and one whose file was damaged. A
-part comes from the node that has read the upload, while that offers it, or from any voter. Without logs it does
-nothing.
+A voter reconciles whenever the state or its own files change, which also covers new voters and damaged files. It
+fetches a part from the node that received the upload, while that node still offers it, or from any voter. Nothing
+happens while there are no logs.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ OFFERED_FILE_METHOD: Final = "analytics.offered"
 SYNC_METHOD: Final = "analytics.follow_logs"
 SYNC_S_MAX: Final = 240.0
 _STRAGGLER_WAIT_S: Final = 10.0
-"""When a majority has followed, the rest is waited for so long."""
+"""How long to wait for the remaining voters once a majority is in sync."""
 _APPLIED_TIMEOUT_S: Final = 10.0
 _APPLIED_POLL_S: Final = 0.01
 _RETRY_S: Final = 2.0
@@ -49,7 +49,7 @@ _RETRY_S_MAX: Final = 600.0
 
 
 class ImportedLogReplicator:
-    """Made by `Analytics`, on every node. Owner of the parts that this node offers."""
+    """Offers uploaded parts to voters, and syncs this node's logs. `AnalyticsService` creates one on every node."""
 
     def __init__(self, tables: AnalyticsQueryRouter) -> None:
         self._tables = tables
@@ -58,21 +58,20 @@ class ImportedLogReplicator:
         node = tables.node
         node.calls.serve_stream(OFFERED_FILE_METHOD, self._on_offered)
         if node.coordinator is None or tables.ingestion is None or tables.replicator is None:
-            shutil.rmtree(
-                tables.folder / WORK_FOLDER, ignore_errors=True
-            )  # of uploads that a crash has cut off
+            # Remove uploads that a crash interrupted.
+            shutil.rmtree(tables.folder / WORK_FOLDER, ignore_errors=True)
         else:
             self._reconciler = _LogReconciler(tables, node.coordinator, tables.ingestion, tables.replicator)
             node.calls.serve(SYNC_METHOD, self._reconciler.on_sync)
 
     async def run(self) -> None:
-        """Until cancelled; or it has nothing to do on this node."""
+        """Reconcile the logs until cancelled. Returns immediately on a node without tables."""
         if self._reconciler is not None:
             await self._reconciler.run()
 
     @contextlib.contextmanager
     def offering(self, part: TablePart, folder: Path) -> Iterator[None]:
-        """Voters may fetch its files, which lie in the folder."""
+        """Let voters fetch the part's files from `folder` while the block runs."""
         self._offered[part.name] = part, folder
         try:
             yield
@@ -80,7 +79,10 @@ class ImportedLogReplicator:
             del self._offered[part.name]
 
     async def sync_voters(self, id: str) -> dict[str, str]:
-        """Each voter takes this log or drops it, as the rows say. By voter: why it has not; "" where it has."""
+        """Tell each voter to fetch or delete this log, to match the replicated state.
+
+        Return each voter's failure reason, or "" if it succeeded.
+        """
         voters = await self._tables.voters()
         reasons = dict.fromkeys(voters, "it has not answered in time")
 
@@ -111,12 +113,12 @@ class ImportedLogReplicator:
 
 
 def is_majority(reasons: dict[str, str]) -> bool:
-    """Of what `have_followed` gives."""
+    """Return whether a majority succeeded, given the result of `sync_voters`."""
     return 2 * sum(not reason for reason in reasons.values()) > len(reasons)
 
 
 class _LogReconciler:
-    """On a node that has a history. One round at a time."""
+    """Reconciles the local logs with the replicated state, one round at a time, on a node with a history."""
 
     def __init__(
         self,
@@ -138,7 +140,7 @@ class _LogReconciler:
 
     async def run(self) -> None:
         loop = asyncio.get_running_loop()
-        compared: tuple[set[str], int] = set(), -1  # the ids, and the size of all files, at the last round
+        compared: tuple[set[str], int] = set(), -1  # The log IDs and total file size at the last round.
         due_at, pause_s = math.inf, _RETRY_S
         while True:
             await until_beat(unless=self._wakeup)
@@ -164,7 +166,7 @@ class _LogReconciler:
                 waiter.set_result(reasons)
 
     async def on_sync(self, caller: str, payload: bytes) -> bytes:
-        """Raises Unavailable when, after a round of its own, that log is not as the rows say."""
+        """Wait for a new round. Raises Unavailable if the given log still differs from the replicated state."""
         waiter: asyncio.Future[dict[str, str]] = asyncio.get_running_loop().create_future()
         self._waiters.append(waiter)
         self._wakeup.set()
@@ -174,7 +176,7 @@ class _LogReconciler:
         return b""
 
     async def _reconcile(self, *, is_requested: bool) -> dict[str, str]:
-        """By id: why it is still missing."""
+        """Delete and fetch logs as needed. Return the reason for each log ID that is still missing."""
         local_ids = await self._ingestion.read(
             lambda catalog: {part.log for part in catalog.parts_where("log <> ''")}
         )
@@ -183,7 +185,7 @@ class _LogReconciler:
             return {}
         await self._catch_up()
         rows, reasons = self._rows(), {}
-        if local_ids - rows.keys():  # first: the rows of one that is replaced are not to be there twice
+        if local_ids - rows.keys():  # Delete first, so that the rows of a replaced log never appear twice.
             await self._ingestion.run_job(jobs.RetainLogs(tuple(rows)))
         for row in sorted((row for row in rows.values() if row.id not in local_ids), key=lambda row: -row.at):
             self._may_have_logs = True
@@ -198,7 +200,10 @@ class _LogReconciler:
         return reasons
 
     async def _catch_up(self) -> None:
-        """After a start the rows here may be older than the files: a log would be dropped that is still wanted."""
+        """Wait for this replica to reach the leader.
+
+        After a restart the local state may be older than the files, and a log that is still needed would be deleted.
+        """
         position = await fetch_leader_position(self._node)
         if position is None:
             raise Unavailable("no leader says which logs there are")
@@ -210,7 +215,7 @@ class _LogReconciler:
             raise Unavailable("it is behind the leader") from None
 
     async def _fetch(self, row: ImportedLog) -> str:
-        """Why it has not come; "": it has."""
+        """Fetch a log's part from any node that has it. Return the failure reason, or "" on success."""
         node = self._node
         sources = [
             (row.node, OFFERED_FILE_METHOD),

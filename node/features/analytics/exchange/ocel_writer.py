@@ -1,8 +1,11 @@
-"""Executions as OCEL 2.0 in JSON.
+"""Writes executions as OCEL 2.0 JSON.
 
-Objects: each `execution`; its `parent` and each `child`, where these are no executions of the export; each value of a
-chosen tag, `tag:NAME`. Events: each attempt, with its execution, parent and tags and the child that it waited for; and
-the end of each execution, with all of these. So no object is without an event: readers would drop it.
+The objects are each `execution`, its `parent` and each `child` if these are not exported themselves, and each value of
+a selected tag (`tag:NAME`).
+
+Each attempt is an event, related to its execution, parent and tags, and to the child that it waited for. The end of
+each execution is also an event, related to all of these. This gives every object an event, because OCEL readers drop
+objects that have none.
 """
 
 from __future__ import annotations
@@ -40,14 +43,14 @@ _encode: Final = msgspec.json.Encoder().encode
 
 
 def write_ocel(selection: ExportSelection, tags: Sequence[str], path: Path) -> dict[str, int]:
-    """Counts of objects and events."""
+    """Write an OCEL file, and return the number of objects and events."""
     counts = Counter({"objects": 0, "events": 0})
     write_texts(path, _texts(selection, _with_clause(selection, tags), counts))
     return dict(counts)
 
 
 def _with_clause(selection: ExportSelection, tags: Sequence[str]) -> str:
-    """WITH `chosen`, which has `its_tags`, `children`, and all that an object or an end says."""
+    """Return a WITH clause that defines `chosen`: the selected executions, with `its_tags` and `children` added."""
     awaited = (
         f"SELECT execution_id, seq, name AS child FROM {selection.subquery(WAITS)} WHERE waited_for = 'child'"  # noqa: S608
     )
@@ -139,7 +142,7 @@ def _events(selection: ExportSelection, with_clause: str) -> Iterator[dict[str, 
 
 
 def _attributes(names: Iterable[str], values: list[Any]) -> list[dict[str, str]]:
-    """The standard's schema has values as texts, whatever their type."""
+    """Return the non-null attributes. The OCEL schema requires string values, whatever their type."""
     pairs = zip(names, values, strict=True)
     return [{"name": name, "value": str(value)} for name, value in pairs if value is not None]
 

@@ -1,4 +1,4 @@
-"""What is asked about imported logs. To rules a log is the workflow `log/NAME`."""
+"""Leader queries and mutations for imported logs. Policies treat a log as the workflow `log/NAME`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ __all__ = ["DeleteImportedLogMutation", "ListImportedLogs", "PutImportedLogMutat
 
 
 class ListImportedLogs(Query[list[tuple[str, ImportedLog]]], frozen=True, tag=20):
-    """(name, log) of those that the caller may read, by name."""
+    """Lists the (name, log) pairs that the caller may read, sorted by name."""
 
     method = "engine.analytics"
     asked_by = "any node"
@@ -31,7 +31,7 @@ class ListImportedLogs(Query[list[tuple[str, ImportedLog]]], frozen=True, tag=20
 
 
 class PutImportedLogMutation(Mutation[ImportedLog], frozen=True, tag=370):
-    """Raises Conflict."""
+    """Registers an imported log. Raises Conflict."""
 
     asked_by = "any node"
     name: str
@@ -54,7 +54,7 @@ class PutImportedLogMutation(Mutation[ImportedLog], frozen=True, tag=370):
 
 
 class DeleteImportedLogMutation(Mutation[str], frozen=True, tag=371):
-    """Gives the id that it had. Raises NotFound."""
+    """Deletes an imported log and returns its ID. Raises NotFound."""
 
     asked_by = "any node"
     tenant: str

@@ -1,4 +1,7 @@
-"""Imported logs by tenant and name. A row says what every voter is to have; the files go from node to node."""
+"""The replicated list of imported logs, by tenant and name.
+
+A row records a log that every voter must have. The files themselves are copied directly between nodes.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,11 @@ __all__ = ["IMPORTED_LOGS", "DeleteImportedLog", "PutImportedLog"]
 
 
 class ConvertedLog(Struct, array_like=True, frozen=True):
-    """What a file has given. `part.log` is the log's id. `digest`: of its text. `notes`: counts, by cases.NOTES."""
+    """The result of converting an XES file.
+
+    `part.log` is the log's ID, and `digest` is the hash of the uncompressed file. `notes` has counts by the keys of
+    `case_converter.NOTES`.
+    """
 
     part: TablePart
     events: int
@@ -27,7 +34,7 @@ class ConvertedLog(Struct, array_like=True, frozen=True):
 
 
 class ImportedLog(Struct, array_like=True, frozen=True):
-    """It belongs to a tenant. `node` has read the file, and offers the part until the voters have it."""
+    """A tenant's imported log. `node` converted the file, and offers the part until the voters have it."""
 
     converted: ConvertedLog
     node: str
@@ -36,17 +43,17 @@ class ImportedLog(Struct, array_like=True, frozen=True):
 
     @property
     def id(self) -> str:
-        """Each import has another."""
+        """The log's ID, which is new for each import."""
         return self.converted.part.log
 
     @property
     def revision(self) -> str:
-        """With the next, for a call that waits for others (node/coordinator/state/versions.py)."""
+        """The revision that change requests compare (node/coordinator/state/auth/target_versions.py)."""
         return self.id
 
     @property
     def changed_at(self) -> float:
-        """See `revision`."""
+        """The time of the import. Change requests use it together with `revision`."""
         return self.at
 
 
@@ -55,12 +62,16 @@ IMPORTED_LOGS: Final = Table(
     "tenant TEXT, name TEXT, row BLOB",
     Rows[tuple[str, str], ImportedLog],
     home="tenant",
-    is_copied=False,  # as their files are not
+    is_copied=False,  # The log files are not copied either.
 )
 
 
 class PutImportedLog(Command, frozen=True, tag=370):
-    """It takes the place of one of the same text, and with `replaces` of any. `bytes_max`: of all tenants' logs."""
+    """Registers an imported log.
+
+    A log with the same name is replaced only if its content is identical or `replaces` is set. `bytes_max` limits the
+    total size of all tenants' logs.
+    """
 
     feature_level = ANALYTICS_LEVEL
     tenant: str
@@ -97,12 +108,12 @@ class PutImportedLog(Command, frozen=True, tag=370):
 
 
 def _quota_error(text: str, limit: str) -> Refusal:
-    """No `overloaded`: a client would send the file again."""
+    """Return a `conflict` error for an exceeded limit. With `overloaded`, clients would upload the file again."""
     return Refusal("conflict", f"{text} (limit: {limit}); delete one: `thaiyyal-node analytics logs list`")
 
 
 class DeleteImportedLog(Command, frozen=True, tag=371):
-    """Voters drop its rows."""
+    """Removes an imported log from the list. Voters then delete its rows."""
 
     feature_level = ANALYTICS_LEVEL
     tenant: str

@@ -1,4 +1,4 @@
-"""What all forms of an export share, and those of one table: Parquet and CSV. In a reader."""
+"""Writes Parquet and CSV exports, and has the helpers that all export formats share. Runs in a reader process."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class ExportSelection:
-    """The executions of an export: those of a workflow, or of all, that ended in a period; no trials."""
+    """Selects the executions of one workflow, or of all, that ended in a period. Test runs are excluded."""
 
     def __init__(self, tables: AnalyticsViews, workflow: str | None, since: float, until: float) -> None:
         self.tables = tables
@@ -28,7 +28,7 @@ class ExportSelection:
         self._period = ((">=", since), ("<", until))
 
     def subquery(self, table: TableSchema, *, of_any_workflow: bool = False) -> str:
-        """Its rows, to stand behind FROM."""
+        """Return a subquery for the table's selected rows, to use after FROM."""
         conditions = [f"kind <> {sql_literal(TEST_RUN)}"]
         conditions += [
             f"{table.ended} {operator} to_timestamp({at!r})"
@@ -40,19 +40,19 @@ class ExportSelection:
         return f"(SELECT * FROM {table.name} WHERE {' AND '.join(conditions)})"  # noqa: S608
 
     def batches(self, sql: str) -> Iterator[list[tuple[Any, ...]]]:
-        """The rows of a statement of our own, some at a time."""
+        """Run an internal SQL statement and yield its rows in batches."""
         found = self.tables.connection.execute(sql)
         while batch := found.fetchmany(_BATCH_ROWS):
             yield batch
 
     def rows(self, sql: str) -> Iterator[tuple[Any, ...]]:
-        """The same one by one."""
+        """Run an internal SQL statement and yield its rows one at a time."""
         for batch in self.batches(sql):
             yield from batch
 
 
 def write_texts(path: Path, texts: Iterable[str]) -> None:
-    """Raises TooLarge."""
+    """Write strings to a file. Raises TooLarge above `export_bytes_max`."""
     size = 0
     with path.open("wb") as file:
         for text in texts:
@@ -67,17 +67,16 @@ def _check_size(size: int) -> None:
 
 
 def format_timestamp(microseconds: int) -> str:
-    """As XES and OCEL have times."""
+    """Format a time as ISO 8601, as XES and OCEL require."""
     return (_EPOCH + timedelta(microseconds=microseconds)).isoformat(timespec="microseconds")
 
 
 def write_parquet(selection: ExportSelection, table: TableSchema, path: Path) -> int:
-    """How many rows; they are in no order. Raises TooLarge."""
+    """Write the selected rows as Parquet, in no particular order, and return their count. Raises TooLarge."""
     tables = selection.tables
     files = [file for part in tables.parts for file in part.files if file.table == table.name]
-    if (
-        size := sum(file.bytes for file in files)
-    ) > limits.export_bytes_max:  # COPY cannot be stopped at a size
+    # COPY has no size limit, so estimate the size first.
+    if (size := sum(file.bytes for file in files)) > limits.export_bytes_max:
         [(count,)] = tables.rows(f"SELECT count(*) FROM {selection.subquery(table)}")  # noqa: S608
         _check_size(size * count // sum(file.rows for file in files))
     select = f"SELECT {column_list(table)} FROM {selection.subquery(table)}"  # noqa: S608
@@ -87,7 +86,10 @@ def write_parquet(selection: ExportSelection, table: TableSchema, path: Path) ->
 
 
 def write_csv(selection: ExportSelection, table: TableSchema, path: Path) -> int:
-    """How many rows. Lists and maps are JSON; a text that a spreadsheet would run has a `'` before it."""
+    """Write the selected rows as CSV, and return their count.
+
+    Lists and maps are written as JSON. Text that a spreadsheet would run as a formula is prefixed with `'`.
+    """
     names, count = [column.name for column in table.columns], 0
     cells = ", ".join(_cell(f'"{column.name}"', column.type) for column in table.columns)
     order = f"chosen.{table.ended}, {table.execution}" + (
@@ -111,6 +113,6 @@ def write_csv(selection: ExportSelection, table: TableSchema, path: Path) -> int
 def _cell(column: str, kind: str) -> str:
     if kind == "TIMESTAMPTZ":
         return f"strftime({column}::TIMESTAMP, '%Y-%m-%dT%H:%M:%S.%fZ')"
-    if kind == "BIGINT":  # none is negative; as a number of a workflow it would have 53 bits
+    if kind == "BIGINT":  # Workflow numbers have only 53 bits. Text is safe because no value is negative.
         return f"{column}::VARCHAR"
     return f"to_json({column})::VARCHAR" if kind.endswith(("]", ")")) else column

@@ -1,4 +1,4 @@
-"""A file in XES becomes one part, in a reader. It is written in pieces, which are put together at the end."""
+"""Converts an XES file into one part, in a reader process. Batches are written separately and merged at the end."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _EVENTS_PER_BATCH: Final = 20_000
 
 
 def convert_xes(tables: AnalyticsViews, file: Path, *, tenant: str, workflow: str, id: str) -> ConvertedLog:
-    """The part's files are in `tables.work`. Raises RequestInvalid and TooLarge."""
+    """Convert an XES file, and write the part's files to `tables.work`. Raises RequestInvalid or TooLarge."""
     reader, cases = XesReader(file), CaseConverter(tenant, workflow)
     pieces: list[TablePart] = []
     rows, written_events = RowBatch(), 0

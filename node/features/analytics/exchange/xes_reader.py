@@ -1,7 +1,7 @@
-"""The traces of a file in XES (IEEE 1849), one after the other, with bounded memory.
+"""Streams the traces of an XES (IEEE 1849) file, using bounded memory.
 
-It is read as tools write it: packed by gzip or not, in any encoding, with or without a namespace. Attributes within
-attributes are passed over. A document type is refused, and so no entity is ever expanded or fetched.
+The reader accepts what real tools write: with or without gzip, in any encoding, and with or without a namespace. Nested
+attributes are skipped. A DOCTYPE is rejected, so no entity is ever expanded or fetched.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ TRANSITION: Final = "lifecycle:transition"
 RESOURCE: Final = "org:resource"
 INSTANCE: Final = "concept:instance"
 START_TIME: Final = "start_timestamp"
-"""Of PM4Py, where one event stands for all of an activity."""
+"""The start time attribute of PM4Py, which uses one event for a whole activity."""
 _EVENT_KEYS: Final = frozenset((NAME, TIME, TRANSITION, RESOURCE, INSTANCE, START_TIME))
 _KEYS_WITH_DEFAULTS: Final = (NAME, TRANSITION)
-"""Of globals. That of the time is 1970 in most files, and that of a resource UNKNOWN."""
+"""The keys whose global defaults are used. In most files the default time is 1970 and the resource is UNKNOWN."""
 _TRACE_ATTRIBUTES_MAX: Final = 200
 _NUMBERS: Final = ("int", "float")
 _CHUNK_BYTES: Final = 256 * 1024
@@ -48,14 +48,14 @@ _DECLARED_ENCODING: Final = re.compile(
 
 
 class XesEvent(NamedTuple):
-    """`line`: where it begins."""
+    """An event's attributes, and the line on which it starts."""
 
     line: int
     attributes: dict[str, str]
 
 
 class XesTrace(NamedTuple):
-    """`numbers`: those of its attributes that say that they are."""
+    """One case of the log. `numbers` has the keys of the attributes that are declared as numeric."""
 
     line: int
     attributes: dict[str, str]
@@ -64,17 +64,20 @@ class XesTrace(NamedTuple):
 
 
 def invalid_log_error(line: int, text: str) -> RequestInvalid:
-    """What is wrong with a file, and where; 0: nowhere in particular."""
+    """Return the error for an invalid file. A `line` of 0 means that there is no specific position."""
     return RequestInvalid(f"the log cannot be read: {f'line {line}: ' if line else ''}{text}")
 
 
 def log_limit_error(count_max: int, what: str, limit: str) -> TooLarge:
-    """Of a log."""
+    """Return the error for a log that exceeds a limit."""
     return TooLarge(f"the log has more than {count_max} {what} (limit: {limit}); import a part of it")
 
 
 class XesReader:
-    """For one file. `digest` and `stray_events`, those outside of any trace, hold when all was read."""
+    """Reads one XES file.
+
+    `digest` and `stray_events` (the count of events outside any trace) are valid once the whole file has been read.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -93,11 +96,11 @@ class XesReader:
 
     @property
     def digest(self) -> str:
-        """Of the file, unpacked."""
+        """The SHA-256 hash of the uncompressed file."""
         return self._hash.hexdigest()
 
     def traces(self) -> Iterator[XesTrace]:
-        """Raises RequestInvalid and TooLarge."""
+        """Yield the traces in file order. Raises RequestInvalid or TooLarge."""
         fed_bytes = 0
         try:
             for text in self._texts():
@@ -206,7 +209,7 @@ class XesReader:
 
 
 def _encoding_of(head: bytes) -> str:
-    """A mark at the beginning knows better than the declaration, which editors leave as it is."""
+    """Detect a file's encoding. A BOM overrides the XML declaration, which editors do not update."""
     for signature, encoding in _ENCODING_SIGNATURES:
         if head.startswith(signature):
             return encoding
@@ -218,4 +221,4 @@ def _encoding_of(head: bytes) -> str:
         raise invalid_log_error(1, f"the encoding {encoding} is not known; save it as UTF-8") from None
     except UnicodeError:
         is_like_ascii = False
-    return encoding if is_like_ascii else "UTF-8"  # writers into strings declare UTF-16
+    return encoding if is_like_ascii else "UTF-8"  # Tools that write XML to a string declare UTF-16.

@@ -1,4 +1,7 @@
-"""Executions as XES (IEEE 1849): each is a trace, each attempt an event, and the node that ran it its resource."""
+"""Writes executions as XES (IEEE 1849).
+
+Each execution is a trace, and each attempt is an event whose resource is the node that ran it.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,8 @@ _EVENT_COLUMNS: Final = (
     "step, node, status, type, attempt, loop_path, queued_s, limited_s, waited_s, ran_s, retried_s, critical, "
     "error_code"
 )
-_TRANSITIONS: Final = {"completed": "complete", "stopped": "withdraw"}  # others have failed: ate_abort
+# Other statuses are failures: ate_abort.
+_TRANSITIONS: Final = {"completed": "complete", "stopped": "withdraw"}
 _KINDS: Final = {int: "int", float: "float"}
 _SPECIAL: Final = re.compile('[&<>"\x00-\x1f\x7f-\x9f\u2028\ufffe\uffff]')
 _XML_ENTITIES: Final = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;"}
@@ -42,7 +46,10 @@ _decode: Final = msgspec.json.Decoder(dict[str, Any]).decode
 
 
 def write_xes(selection: ExportSelection, name: str, path: Path, *, starts: bool) -> dict[str, int]:
-    """Counts of cases and events. `starts`: an attempt is two events, and not one that says when it has started."""
+    """Write an XES file, and return the number of cases and events.
+
+    With `starts`, each attempt has a separate start event instead of a start time attribute.
+    """
     counts = Counter({"cases": 0, "events": 0})
     write_texts(path, _lines(selection, name, starts, counts))
     return dict(counts)
@@ -71,7 +78,7 @@ def _lines(selection: ExportSelection, name: str, starts: bool, counts: Counter[
 
 
 def _select(selection: ExportSelection, starts: bool) -> str:
-    """Each execution, and behind it its events in order of time."""
+    """Return SQL that lists each execution, followed by its events in time order."""
     began = "epoch_us(ended_at) - round(ran_s * 1e6)::BIGINT"
     of_step = "SELECT epoch_us(execution_ended_at), execution_id, seq"
     selects = [
@@ -112,7 +119,10 @@ def _escaped(text: str) -> str:
 
 
 def _escape_character(found: re.Match[str]) -> str:
-    """XML has no way to write most control characters: their pictures stand for them, as U+2400 for NUL."""
+    """Escape one character for XML.
+
+    XML cannot represent most control characters, so they become Unicode control pictures, such as U+2400 for NUL.
+    """
     character = found[0]
     if character in "\ufffe\uffff":
         return "\ufffd"

@@ -1,5 +1,7 @@
-"""What the tables tell of a workflow: where time goes, which paths are taken, what differs, what is unusual.
+"""Workflow insights: time breakdowns, path analysis, comparisons and anomalies.
 
-`inquiries.py` names the four. `time_spent.py`, `paths.py`, `comparison.py` and `anomalies.py` have their SQL, and run
-in a reader; `sampling.py`, `intervals.py`, `split.py`, `unusual.py` and `periods.py` are arithmetic, and read nothing.
+Start with `analytics_queries.py`, which defines the four queries. Their SQL is in `time_spent.py`, `paths.py`,
+`comparison.py` and `anomalies.py`, and runs in a reader process. `sampling.py`, `confidence_intervals.py`,
+`decomposition.py`, `outlier_detection.py` and `periods.py` are pure calculations. `responses.py` converts the results
+for the API.
 """

@@ -1,4 +1,4 @@
-"""The four insights, as they are asked."""
+"""The analytics queries for the four insights."""
 
 from __future__ import annotations
 
@@ -23,51 +23,45 @@ if TYPE_CHECKING:
 
 
 class GetTimeBreakdown(AnalyticsQuery[TimeBreakdown], frozen=True, tag="SplitTime"):
-    """Where time goes."""
+    """Breaks down where a workflow's executions spend their time."""
 
     scope: InsightScope
 
     def period(self) -> tuple[float, float]:
-        """See Inquiry."""
         return self.scope.since, self.scope.until
 
     def answer(self, tables: AnalyticsViews) -> TimeBreakdown:
-        """See Inquiry."""
         return compute_time_breakdown(tables, self.scope)
 
 
 class FindPaths(AnalyticsQuery[PathReport], frozen=True):
-    """Which ways executions took."""
+    """Finds the most frequent paths that executions took."""
 
     scope: InsightScope
     limit: int = 20
 
     def period(self) -> tuple[float, float]:
-        """See Inquiry."""
         return self.scope.since, self.scope.until
 
     def answer(self, tables: AnalyticsViews) -> PathReport:
-        """See Inquiry."""
         return find_paths(tables, self.scope, self.limit)
 
 
 class CompareScopes(AnalyticsQuery[ScopeComparison], frozen=True, tag="CompareSides"):
-    """How `b` differs from `a`. They are of one workflow, and share no execution."""
+    """Computes how `b` differs from `a`. They must be of the same workflow, and share no execution."""
 
     a: InsightScope
     b: InsightScope
 
     def period(self) -> tuple[float, float]:
-        """See Inquiry."""
         return min(self.a.since, self.b.since), max(self.a.until, self.b.until)
 
     def answer(self, tables: AnalyticsViews) -> ScopeComparison:
-        """See Inquiry."""
         return compare_scopes(tables, self.a, self.b)
 
 
 class FindAnomalies(AnalyticsQuery[AnomalyReport], frozen=True):
-    """Unusual hours within a finite period, of one workflow or of all. Raises TooLarge."""
+    """Finds anomalous hours in a finite period, for one workflow or all. Raises TooLarge."""
 
     workflow: str | None
     since: float
@@ -76,13 +70,15 @@ class FindAnomalies(AnalyticsQuery[AnomalyReport], frozen=True):
     limit: int = 100
 
     def period(self) -> tuple[float, float]:
-        """With the weeks before; and the execution of an attempt may have ended at any time after it."""
+        """Return a period that includes the baseline weeks.
+
+        It has no end, because an execution may end at any time after its attempt.
+        """
         return (
             hours_in_period(self.since, self.until).start - BASELINE_WEEKS * WEEK_HOURS
         ) * HOUR_S, math.inf
 
     def answer(self, tables: AnalyticsViews) -> AnomalyReport:
-        """See Inquiry."""
         return find_anomalies(
             tables,
             AnomalyScope(self.workflow, self.version),

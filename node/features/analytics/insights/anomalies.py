@@ -1,5 +1,7 @@
-"""Hours in which a step was unusually slow, or failed unusually often. An attempt belongs to the hour in which it
-ended; those that were stopped do not count."""
+"""Finds the hours in which a step was unusually slow or failed unusually often.
+
+An attempt belongs to the hour in which it ended. Stopped attempts are ignored.
+"""
 
 # ruff: noqa: S608 - see scope.py
 from __future__ import annotations
@@ -31,17 +33,20 @@ if TYPE_CHECKING:
 period_s_max: Final = 31.0 * DAY_S
 anomalies_max: Final = 500
 hours_max: Final = 150_000
-"""Of all steps, with enough attempts, in the period or in the weeks before it: they are held in memory."""
+"""The most (step, hour) pairs with enough attempts, in the period or in its baseline. They are loaded into memory."""
 slowest_max: Final = 5
 
 _HOUR: Final = f"floor(epoch(ended_at) / {HOUR_S})::BIGINT"
 _StepKey = tuple[str, str]
-"""(workflow, step)."""
+"""A (workflow, step) pair."""
 
 
 class Anomaly(Struct, frozen=True):
-    """Hours of a step that follow each other. `slowest`: (execution, seconds) of the `worst` of them; of failures,
-    those that failed."""
+    """Consecutive anomalous hours of one step.
+
+    `slowest` has (execution, seconds) pairs from the `worst` hour. For a failure anomaly, it only covers failed
+    attempts.
+    """
 
     workflow: str
     step: str
@@ -54,8 +59,11 @@ class Anomaly(Struct, frozen=True):
 
 
 class AnomalyReport(Struct, frozen=True):
-    """The newest of `found`. The hours are of steps: those that were judged, and those with enough attempts but too
-    few weeks before them."""
+    """The most recent anomalies, out of `found` in total.
+
+    `hours_judged` counts the (step, hour) pairs that were evaluated. `hours_without_past` counts those with enough
+    attempts but too few earlier weeks.
+    """
 
     anomalies: list[Anomaly]
     found: int
@@ -64,13 +72,13 @@ class AnomalyReport(Struct, frozen=True):
 
 
 class AnomalyScope(NamedTuple):
-    """Whose attempts are read. Without a workflow those of all, but not of imported logs."""
+    """Selects the attempts to read. Without a workflow, it selects all workflows but no imported logs."""
 
     workflow: str | None
     version: int | None = None
 
     def from_clause(self, hours: range) -> str:
-        """What stands behind FROM; the workflow is `$1`."""
+        """Return the SQL that follows FROM. The workflow is the parameter `$1`."""
         workflow_filter = (
             f"$1::VARCHAR IS NULL AND kind = '{RUN}'" if self.workflow is None else "workflow = $1"
         )
@@ -87,12 +95,12 @@ class _Episode(NamedTuple):
 
 
 def hours_in_period(since: float, until: float) -> range:
-    """Those that a period touches."""
+    """Return the hours that overlap a period, counted from 1970."""
     return range(math.floor(since / HOUR_S), math.ceil(until / HOUR_S))
 
 
 def find_anomalies(tables: AnalyticsViews, scope: AnomalyScope, hours: range, limit: int) -> AnomalyReport:
-    """The weeks before are of all versions."""
+    """Find the anomalies in the given hours. The baseline of earlier weeks includes all versions."""
     evaluated = _load_hourly_stats(tables, scope, _split_into_weeks([hours]))
     earlier = [
         range(hours.start - week * WEEK_HOURS, hours.stop - week * WEEK_HOURS)
@@ -129,7 +137,7 @@ def find_anomalies(tables: AnalyticsViews, scope: AnomalyScope, hours: range, li
 
 
 def _split_into_weeks(spans: Sequence[range]) -> Iterator[range]:
-    """Each hour of these once, a week at most at a time: quantiles need all their values in memory."""
+    """Yield each hour of the spans once, at most a week at a time, because quantiles need all values in memory."""
     done = spans[0].start
     for span in spans:
         for start in range(max(span.start, done), span.stop, WEEK_HOURS):
@@ -197,7 +205,7 @@ def _build_anomalies(
 def _slowest(
     tables: AnalyticsViews, scope: AnomalyScope, hours: range, episodes: Sequence[_Episode]
 ) -> dict[int, list[tuple[str, float]]]:
-    """By the place of the spell."""
+    """Return the slowest executions of each episode's worst hour, by the episode's index."""
     rows = tables.rows(
         f"""SELECT place, execution_id, max(took_s) AS longest_s
         FROM (SELECT workflow, step, {_HOUR} AS hour, execution_id, {ATTEMPT_DURATION} AS took_s, {HAS_FAILED} AS has_failed
@@ -222,7 +230,7 @@ def _slowest(
 def _versions(
     tables: AnalyticsViews, scope: AnomalyScope, hours: range, workflows: list[str]
 ) -> dict[str, dict[int, dict[int, tuple[int, float]]]]:
-    """By workflow, what `release_before` needs. It goes back a week, for workflows that run once in a week."""
+    """Return the input of `release_before` for each workflow. It goes back a week, to cover weekly workflows."""
     attempts = AnomalyScope(scope.workflow).from_clause(range(hours.start - WEEK_HOURS, hours.stop))
     rows = tables.rows(
         f"SELECT workflow, {_HOUR}, version, count(*), epoch(min(ended_at)) FROM {attempts} "

@@ -1,4 +1,7 @@
-"""/v1/analytics/time, paths, comparison and anomalies. A workflow that the caller may not read has no executions."""
+"""Routes for time, paths, comparison and anomalies under /v1/analytics.
+
+A workflow that the caller may not read appears to have no executions.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +57,7 @@ def _limit(maximum: int, about: str) -> Json:
     resource="Some",
 )
 async def get_time(call: Call) -> AnyReply:
-    """Where the time of a workflow goes, along the critical path: by kind, by step, and over the period."""
+    """Break down a workflow's critical-path time by category, by step and over the period."""
     scope = _scope(call.query())
     found = await query_analytics(call, GetTimeBreakdown(scope))
     return _reply(responses.scope_object(scope) | responses.time_object(found.value), found.freshness)
@@ -75,7 +78,7 @@ async def get_time(call: Call) -> AnyReply:
     resource="Some",
 )
 async def get_paths(call: Call) -> AnyReply:
-    """Which ways the executions of a workflow took: how often, how long they took, and how many failed."""
+    """List the paths that a workflow's executions took, with their frequency, duration and failures."""
     values = call.query()
     scope = _scope(values)
     found = await query_analytics(call, FindPaths(scope, values.integer("limit", 20)))
@@ -98,9 +101,9 @@ async def get_paths(call: Call) -> AnyReply:
     resource="Some",
 )
 async def get_comparison(call: Call) -> AnyReply:
-    """How two versions of a workflow differ, or two periods, with intervals.
+    """Compare two versions of a workflow, or two periods, with confidence intervals.
 
-    Without either, the period against one as long before it.
+    If neither is given, the period is compared with the preceding period of the same length.
     """
     a, b = parse_comparison_scopes(call.query(), time.time())
     found = await query_analytics(call, CompareScopes(a, b))
@@ -122,13 +125,13 @@ async def get_comparison(call: Call) -> AnyReply:
     resource="Some",
 )
 async def get_anomalies(call: Call) -> AnyReply:
-    """Hours in which a step was slower, or failed more often, than in the same hours of the weeks before."""
+    """List the hours in which a step was slower or failed more often than in the same hour of earlier weeks."""
     values = call.query()
     workflow, version = values.get("workflow"), values.integer("version", 0) or None
     if workflow is None and version is not None:
         raise invalid_query("version", "is of one workflow; name it with `workflow`")
     since, until = _finite_period(values, workflow or "", time.time())
-    if until - since > period_s_max + 1:  # `last` and the end are of two looks at the clock
+    if until - since > period_s_max + 1:  # The start and the end come from two clock readings.
         text = (
             f"gives more than {period_s_max / DAY_S:g} days (limit: period_s_max); ask for a month at a time"
         )
@@ -141,7 +144,7 @@ async def get_anomalies(call: Call) -> AnyReply:
 
 
 def parse_comparison_scopes(values: QueryParameters, now: float) -> tuple[InsightScope, InsightScope]:
-    """Of a comparison. Raises ApiError."""
+    """Return the two scopes that a request compares. Raises ApiError."""
     workflow, version = _workflow(values), values.integer("version", 0) or None
     if "versions" in values:
         _reject_combination("versions", values, "periods", "version")

@@ -1,4 +1,4 @@
-"""Two versions of a workflow, or two periods: what differs, and by how much at least and at most."""
+"""Compares two versions of a workflow, or two periods, with a confidence interval for each difference."""
 
 # ruff: noqa: S608 - see scope.py
 from __future__ import annotations
@@ -31,13 +31,16 @@ if TYPE_CHECKING:
     from node.features.analytics.process.tables import AnalyticsViews
 
 steps_compared_max: Final = 500
-"""Those with the most time on the critical path; the others count as outside of steps."""
+"""The most steps to compare, chosen by critical-path time. The rest count as time outside steps."""
 executions_exact_max: Final = 5_000_000
-"""The median of more is of a random sample, and its interval that of the sample."""
+"""Above this many executions, the median and its interval come from a random sample."""
 
 
 class ScopeComparison(Struct, frozen=True):
-    """`kinds`: in the order of KINDS. `split`: None where a side has no executions."""
+    """The differences between two scopes.
+
+    `kinds` follows the order of `TIME_COLUMNS`. `split` is None if either side has no executions.
+    """
 
     executions: tuple[int, int]
     failed: tuple[int, int]
@@ -50,7 +53,7 @@ class ScopeComparison(Struct, frozen=True):
 
 
 class _SideSummary(NamedTuple):
-    """Of a side with executions. `means`: of the duration, and of each kind."""
+    """The statistics of a side that has executions. `means` has the duration first, then each time category."""
 
     executions: int
     failed: int
@@ -59,7 +62,7 @@ class _SideSummary(NamedTuple):
 
 
 def compare_scopes(tables: AnalyticsViews, a: InsightScope, b: InsightScope) -> ScopeComparison:
-    """Of one workflow; no execution is on both sides."""
+    """Compare two scopes of the same workflow. They must not share any execution."""
     summaries = _summarize(tables, a), _summarize(tables, b)
     steps_a, steps_b = _steps(tables, a, b)
     sides = ComparisonSide(_groups(tables, a), steps_a), ComparisonSide(_groups(tables, b), steps_b)
@@ -125,7 +128,7 @@ def _groups(tables: AnalyticsViews, scope: InsightScope) -> list[int]:
 
 
 def _steps(tables: AnalyticsViews, a: InsightScope, b: InsightScope) -> list[dict[str, dict[int, StepSums]]]:
-    """By side, step and group."""
+    """Return the step totals by side, step and group."""
     selects = [
         f"""SELECT {side} AS side, step, hash(execution_id) % {GROUPS} AS lot, count(*) AS attempts,
           count_if(attempt = 1) AS begun, sum({ATTEMPT_DURATION}) AS took_s, sum({ATTEMPT_DURATION} + retried_s) AS spent_s,

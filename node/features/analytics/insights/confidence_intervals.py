@@ -1,7 +1,7 @@
-"""The difference between two sides, with an interval that has the true one in 95 of 100 comparisons.
+"""Estimates the difference between two samples, with a 95% confidence interval.
 
-Executions are taken to be independent of each other. `among`: so many differences are looked at together; their
-intervals are widened, so that all of them hold at once in 95 of 100 (Bonferroni).
+Executions are assumed to be independent. `comparisons` is the number of differences that are examined together. Their
+intervals are widened so that they hold jointly with 95% confidence (Bonferroni correction).
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from node.coordinator.prediction.proportions import wilson
 
 CONFIDENCE: Final = 0.95
 executions_min: Final = 30
-"""On each side. Of fewer, with the long tails that durations have, no interval holds."""
+"""The fewest executions on each side. Durations have long tails, so intervals from smaller samples are unreliable."""
 
 DifferenceVerdict = Literal["higher", "lower", "no_difference", "too_few"]
 
 
 class EstimatedDifference(Struct, frozen=True):
-    """`difference` = b - a, between `low` and `high`. None: it cannot be told."""
+    """The difference b - a, with a confidence interval from `low` to `high`. Unknown values are None."""
 
     a: float | None
     b: float | None
@@ -34,7 +34,7 @@ class EstimatedDifference(Struct, frozen=True):
 
 
 class SampleEstimate(NamedTuple):
-    """`variance`: of the estimate, not of single values. `n`: how many independent things it is made of."""
+    """An estimate from `n` independent observations. `variance` is that of the estimate, not of single values."""
 
     value: float
     variance: float
@@ -42,7 +42,7 @@ class SampleEstimate(NamedTuple):
 
 
 class ConfidenceInterval(NamedTuple):
-    """An estimate with an interval of its own."""
+    """An estimate with its lower and upper confidence limits."""
 
     low: float
     value: float
@@ -50,12 +50,15 @@ class ConfidenceInterval(NamedTuple):
 
 
 def normal_quantile(comparisons: int = 1) -> float:
-    """1.96 for one."""
+    """Return the critical value of the normal distribution, which is 1.96 for one comparison."""
     return NormalDist().inv_cdf(1 - (1 - CONFIDENCE) / 2 / comparisons)
 
 
 def student_quantile(degrees: int, comparisons: int = 1) -> float:
-    """Abramowitz and Stegun, 26.7.5: within a thousandth from 10 degrees of freedom on."""
+    """Return the critical value of Student's t-distribution.
+
+    The approximation (Abramowitz and Stegun, 26.7.5) is accurate to a thousandth from 10 degrees of freedom upward.
+    """
     z = normal_quantile(comparisons)
     first = (z**3 + z) / 4
     second = (5 * z**5 + 16 * z**3 + 3 * z) / 96
@@ -64,22 +67,25 @@ def student_quantile(degrees: int, comparisons: int = 1) -> float:
 
 
 def inconclusive_difference(a: float | None, b: float | None) -> EstimatedDifference:
-    """Of too few."""
+    """Return a difference without an interval, for samples that are too small."""
     return EstimatedDifference(a, b, None if a is None or b is None else b - a, None, None, "too_few")
 
 
 def classify_difference(
     a: float | None, b: float | None, interval: ConfidenceInterval
 ) -> EstimatedDifference:
-    """What is less than the tables' microsecond is an error of rounding."""
+    """Return a difference with its verdict. Values below the tables' microsecond resolution are rounding errors."""
     low, difference, high = interval
     verdict: DifferenceVerdict = "higher" if low > 1e-7 else "lower" if high < -1e-7 else "no_difference"
     return EstimatedDifference(a, b, difference, low, high, verdict)
 
 
 def variance_of_difference(a: SampleEstimate, b: SampleEstimate) -> float:
-    """The greater of Welch's and the pooled one. A small side of durations has mostly met none of the rare long ones,
-    and looks both faster and steadier than it is: Welch's alone calls equal sides different in up to 4 of 10 cases."""
+    """Return the larger of Welch's variance and the pooled variance.
+
+    A small sample usually contains none of the rare long durations, so it looks faster and steadier than it is. With
+    Welch's variance alone, equal sides would be reported as different in up to 40% of cases.
+    """
     pooled = (a.variance * a.n**2 + b.variance * b.n**2) / (a.n * b.n)
     return max(a.variance + b.variance, pooled)
 
@@ -87,7 +93,7 @@ def variance_of_difference(a: SampleEstimate, b: SampleEstimate) -> float:
 def difference_of_means(
     a: SampleEstimate, b: SampleEstimate, *, comparisons: int = 1, degrees: int | None = None
 ) -> EstimatedDifference:
-    """`degrees` of freedom: where the variances are of groups."""
+    """Return the difference of two means. Pass the `degrees` of freedom if the variances come from groups."""
     half = student_quantile(degrees or min(a.n, b.n) - 1, comparisons) * math.sqrt(
         variance_of_difference(a, b)
     )
@@ -98,7 +104,7 @@ def difference_of_means(
 
 
 def difference_of_intervals(a: ConfidenceInterval, b: ConfidenceInterval) -> EstimatedDifference:
-    """Of two that need not be symmetric (Newcombe's square-and-add)."""
+    """Return the difference of two estimates whose intervals may be asymmetric (Newcombe's square-and-add)."""
     difference = b.value - a.value
     low = difference - math.hypot(b.value - b.low, a.high - a.value)
     high = difference + math.hypot(b.high - b.value, a.value - a.low)
@@ -106,18 +112,18 @@ def difference_of_intervals(a: ConfidenceInterval, b: ConfidenceInterval) -> Est
 
 
 def proportion_interval(count: int, n: int) -> ConfidenceInterval:
-    """Wilson's interval, with the correction for continuity: failures are few."""
+    """Return the Wilson interval of a proportion, with continuity correction because failures are rare."""
     low, high = wilson(count, n, corrected=True)
     return ConfidenceInterval(low, count / n, high)
 
 
 def median_interval_quantiles(n: int) -> list[float]:
-    """The quantiles of n values that are a `Between` of their median, whatever their distribution is."""
+    """Return the three quantiles that give a distribution-free `ConfidenceInterval` for the median of n values."""
     half = min(normal_quantile() / 2 / math.sqrt(n) + 0.5 / n, 0.5)
     return [0.5 - half, 0.5, 0.5 + half]
 
 
 def jackknife_variance(values: Sequence[float]) -> float:
-    """Of an estimate, given what it is without each of some equal groups of its rows."""
+    """Return an estimate's variance, given its value with each of several equal groups of rows left out."""
     mean = fmean(values)
     return sum((value - mean) ** 2 for value in values) * (len(values) - 1) / len(values)

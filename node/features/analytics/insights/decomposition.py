@@ -1,12 +1,12 @@
-"""Two sides step by step, and their difference split into slower steps and another mix of them.
+"""Compares two sides step by step, and attributes the difference to slower steps or a different mix of steps.
 
-What a step adds to the mean execution is `pace * weight`. Its pace is its time each time it begins, further attempts
-included. Its weight is the rest: how often it begins, and how much of that the execution waits for. A product's change
-is split evenly between its factors (Kitagawa), so the parts add up, and neither side is the standard. More items in a
-loop, or a branch that is taken more often, change weights alone.
+A step contributes `pace * weight` to the mean execution. Its pace is its time per start, including retries. Its weight
+covers how often it starts, and how much of its time is on the critical path. A change in the product is split evenly
+between the two factors (Kitagawa decomposition), so the parts add up and neither side is the baseline. More loop items
+or a more frequent branch change only the weights.
 
-Attempts of one execution are alike, so they are no independent values. Executions are dealt into GROUPS, and variances
-come from leaving out one group at a time.
+The attempts of one execution are correlated. Executions are therefore hashed into `GROUPS` groups, and variances are
+estimated by leaving out one group at a time.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ from node.features.analytics.insights.scope import ratio
 
 GROUPS: Final = 64
 _GROUPS_MIN: Final = 16
-"""With a step, on each side: thirty executions fill some 24."""
+"""The fewest groups on each side that must contain a step. Thirty executions fill about 24 groups."""
 
 
 class StepSums(NamedTuple):
-    """Of a step, in some executions. `took_s`: its attempts; `spent_s`: with the time between them."""
+    """A step's totals over some executions. `took_s` is the time in attempts, and `spent_s` adds the retry delays."""
 
     attempts: int = 0
     begun: int = 0
@@ -47,7 +47,7 @@ class StepSums(NamedTuple):
 
 
 class ComparisonSide:
-    """`executions`: of each group. `steps`: the sums of each group, by step."""
+    """One side of a comparison. `executions` has each group's size, and `steps` the totals by step and group."""
 
     def __init__(self, executions: Sequence[int], steps: Mapping[str, Mapping[int, StepSums]]) -> None:
         self.executions = executions
@@ -58,22 +58,22 @@ class ComparisonSide:
         }
 
     def count(self, without: int | None = None) -> int:
-        """Of executions; `without`: a group."""
+        """Return the number of executions, leaving out the group `without` if given."""
         return self._count - (0 if without is None else self.executions[without])
 
     def sums(self, step: str, without: int | None = None) -> StepSums:
-        """The same of a step."""
+        """Return a step's totals, leaving out the group `without` if given."""
         total = self._totals.get(step, StepSums())
         own = None if without is None else self.steps.get(step, {}).get(without)
         return total if own is None else StepSums._make(x - y for x, y in zip(total, own, strict=True))
 
     def groups(self) -> list[int]:
-        """Those with executions."""
+        """Return the groups that have executions."""
         return [group for group, count in enumerate(self.executions) if count]
 
 
 class StepTimeComparison(Struct, frozen=True):
-    """`slower_s`, `mix_s`: its share of those of the split."""
+    """The differences for one step. `slower_s` and `mix_s` are its contributions to the decomposition."""
 
     step: str
     attempts: tuple[int, int]
@@ -84,8 +84,11 @@ class StepTimeComparison(Struct, frozen=True):
 
 
 class DurationDecomposition(Struct, frozen=True):
-    """These add up to the difference of the mean durations. `other_steps_s`: of steps that one side alone has.
-    `outside_steps_s`: the rest, which is what executions waited as a whole."""
+    """Four components that add up to the difference in mean duration.
+
+    `other_steps_s` comes from steps that only one side has. `outside_steps_s` is the remainder: time in which the whole
+    execution waited.
+    """
 
     slower: EstimatedDifference
     mix: EstimatedDifference
@@ -94,7 +97,7 @@ class DurationDecomposition(Struct, frozen=True):
 
 
 def decompose_step(a: StepSums, a_executions: int, b: StepSums, b_executions: int) -> tuple[float, float]:
-    """(slower, mix) of a step that both sides have, in seconds of the mean execution."""
+    """Return (slower, mix) for a step that both sides have, in seconds per mean execution."""
     pace_a, pace_b = ratio(a.spent_s, a.begun), ratio(b.spent_s, b.begun)
     adds_a, adds_b = ratio(a.critical_s, a_executions), ratio(b.critical_s, b_executions)
     if not (a.begun and b.begun):
@@ -105,7 +108,7 @@ def decompose_step(a: StepSums, a_executions: int, b: StepSums, b_executions: in
 
 
 def compare_steps(a: ComparisonSide, b: ComparisonSide) -> list[StepTimeComparison]:
-    """Those that change most first. All their intervals hold together."""
+    """Compare each step, largest change first. The confidence intervals hold jointly."""
     names = sorted({*a.steps, *b.steps})
     comparisons = 2 * len(names)
     compared = [
@@ -128,7 +131,7 @@ def compare_steps(a: ComparisonSide, b: ComparisonSide) -> list[StepTimeComparis
 
 
 def decompose_difference(a: ComparisonSide, b: ComparisonSide, difference_s: float) -> DurationDecomposition:
-    """Both sides have executions."""
+    """Decompose the difference in mean duration. Both sides must have executions."""
     shared = sorted(a.steps.keys() & b.steps.keys())
 
     def parts(without_a: int | None = None, without_b: int | None = None) -> tuple[float, float]:

@@ -1,8 +1,8 @@
-"""Whether an hour of a step is unusual, against the same hour of the weeks before. Hours are counted from 1970.
+"""Detects whether a step's hour is an outlier compared with the same hour of earlier weeks.
 
-The measure is the median of those hours and their median absolute deviation. Of so few values that deviation is often
-tiny by chance, and a week has 168 hours for each step. So an hour must also be off by more than its own number of
-attempts explains, by more than the step differs from week to week at all, and by enough to matter.
+Hours are counted from 1970. The baseline is the median of the earlier hours and their median absolute deviation (MAD).
+With so few values the MAD is often tiny by chance, and each step has 168 hours a week. So an outlier must also exceed
+the sampling error for its number of attempts, exceed the step's normal weekly variation, and be large enough to matter.
 """
 
 from __future__ import annotations
@@ -17,32 +17,35 @@ from msgspec import Struct
 HOUR_S: Final = 3600
 WEEK_HOURS: Final = 168
 BASELINE_WEEKS: Final = 6
-"""So many are looked back at."""
+"""The number of earlier weeks to compare with."""
 weeks_min: Final = 3
-"""Of them have to have that hour."""
+"""The fewest baseline weeks that must have data for the hour."""
 attempts_min: Final = 50
-"""In an hour, for it to count."""
+"""The fewest attempts that an hour needs to be considered."""
 QUANTILES: Final = (0.2, 0.3, 0.4, 0.5)
-"""See `Hour.times_s`."""
+"""The quantiles in `HourlyStepStats.times_s`."""
 RELEASE_HOURS: Final = 3
-"""A release so many hours before is still a likely cause."""
+"""A release up to this many hours earlier still counts as a likely cause."""
 
 _DEVIATIONS: Final = 4.5
-_MAD_TO_STDDEV: Final = 1.4826  # standard deviations in a median deviation
+_MAD_TO_STDDEV: Final = 1.4826  # For a normal distribution.
 _SLOWER_BY: Final = 1.5
 _SLOWER_BY_S: Final = 0.01
 _FAILURES_MIN: Final = 5
 _FAILING_BY: Final = 2.0
 _FAILING_BY_SHARE: Final = 0.01
-_RELEASE_SHARE_MIN: Final = 0.1  # of an hour's attempts: fewer cannot have moved it
-_SHARE_INCREASE_MIN: Final = 0.2  # of a version's share, from one hour to the next: less may be chance
+_RELEASE_SHARE_MIN: Final = 0.1  # A smaller share of an hour's attempts cannot explain the anomaly.
+_SHARE_INCREASE_MIN: Final = 0.2  # A smaller hourly increase in a version's share may be chance.
 
 AnomalyMeasure = Literal["time", "failures"]
 
 
 class HourlyStepStats(NamedTuple):
-    """Of one step. `times_s`: the QUANTILES of its attempts. `begun`, `failed`: first attempts alone, or one bad input
-    that is tried ten times would be ten failures."""
+    """One step's statistics for one hour. `times_s` has the `QUANTILES` of its attempt durations.
+
+    `begun` and `failed` count only first attempts. Otherwise one bad input that is tried ten times would count as ten
+    failures.
+    """
 
     attempts: int
     times_s: Sequence[float]
@@ -51,13 +54,16 @@ class HourlyStepStats(NamedTuple):
 
     @property
     def median_s(self) -> float:
-        """Of an attempt."""
+        """The median duration of an attempt."""
         return self.times_s[-1]
 
 
 class OutlierHour(Struct, frozen=True):
-    """`value` of the hour: seconds, or a share. `usual`, `deviation`: the median of `before`, which has the same of
-    earlier weeks as (hour, value, attempts), and the median distance from it."""
+    """An hour's `value`, in seconds or as a failure rate, with its baseline.
+
+    `before` has (hour, value, attempts) for the earlier weeks. `usual` is their median, and `deviation` their median
+    absolute deviation.
+    """
 
     hour: int
     attempts: int
@@ -68,7 +74,7 @@ class OutlierHour(Struct, frozen=True):
 
 
 class SuspectedRelease(Struct, frozen=True):
-    """`at`: when the first attempt of `version` ended, in the hour of the change."""
+    """A version change that may explain an anomaly. `at` is when its first attempt in the hour of the change ended."""
 
     version: int
     previous: int
@@ -76,14 +82,14 @@ class SuspectedRelease(Struct, frozen=True):
 
 
 def weeks_before(hour: int, hours: Mapping[int, HourlyStepStats]) -> dict[int, HourlyStepStats]:
-    """The same hour of earlier weeks, oldest first; nothing where too few have it."""
+    """Return the same hour of earlier weeks, oldest first, or nothing if too few weeks have data."""
     earlier = range(hour - BASELINE_WEEKS * WEEK_HOURS, hour, WEEK_HOURS)
     found = {at: hours[at] for at in earlier if at in hours}
     return found if len(found) >= weeks_min else {}
 
 
 def weekly_variation(hours: Mapping[int, HourlyStepStats]) -> float:
-    """How a step's hours differ from week to week, as a standard deviation of the logarithm of their time."""
+    """Return how much a step's hours vary between weeks, as the standard deviation of the log duration."""
     pairs = [
         (hour.median_s, hours[at - WEEK_HOURS].median_s)
         for at, hour in hours.items()
@@ -96,11 +102,14 @@ def weekly_variation(hours: Mapping[int, HourlyStepStats]) -> float:
 def detect_slowdown(
     at: int, hour: HourlyStepStats, before: Mapping[int, HourlyStepStats], variation: float
 ) -> OutlierHour | None:
-    """`before`: of `weeks_before`, not empty. `swing`: of `weekly_swing`."""
+    """Return the outlier if the hour was unusually slow.
+
+    `before` comes from `weeks_before` and must not be empty. `variation` comes from `weekly_variation`.
+    """
     found = _finding(
         at, hour.attempts, hour.median_s, [(t, h.median_s, h.attempts) for t, h in before.items()]
     )
-    # The true median is above this quantile, by four standard errors, also where attempts are of two kinds.
+    # The true median is above this quantile by four standard errors, even if the durations are bimodal.
     sure = 0.5 - 2 / math.sqrt(hour.attempts)
     at_least_s = max(s for q, s in zip(QUANTILES, hour.times_s, strict=True) if q <= max(sure, QUANTILES[0]))
     factor = max(_SLOWER_BY, math.exp(_DEVIATIONS * variation))
@@ -113,7 +122,7 @@ def detect_slowdown(
 def detect_failure_spike(
     at: int, hour: HourlyStepStats, before: Mapping[int, HourlyStepStats]
 ) -> OutlierHour | None:
-    """`before`: of `weeks_before`."""
+    """Return the outlier if the hour had unusually many failures. `before` comes from `weeks_before`."""
     weeks = [(t, h.failed / h.begun, h.begun) for t, h in before.items() if h.begun]
     if hour.failed < _FAILURES_MIN or len(weeks) < weeks_min:
         return None
@@ -122,7 +131,8 @@ def detect_failure_spike(
         found
     ):
         return None
-    # Of rare failures most hours have none, and the median says too little. The worst week may have been an anomaly.
+    # If failures are rare, most hours have none and the median is too low, so pool the weeks. Leave out the worst week,
+    # which may itself have been an anomaly.
     calm = sorted(weeks, key=lambda week: week[1])[:-1]
     begun = sum(n for _, _, n in calm)
     share = max(found.usual, sum(value * n for _, value, n in calm) / begun)
@@ -130,7 +140,7 @@ def detect_failure_spike(
 
 
 def group_consecutive(findings: Sequence[OutlierHour]) -> list[list[OutlierHour]]:
-    """Those of hours that follow each other together; all in order of time."""
+    """Group the outliers of consecutive hours. The input and the output are in time order."""
     found: list[list[OutlierHour]] = []
     for each in findings:
         if found and found[-1][-1].hour + 1 == each.hour:
@@ -143,8 +153,11 @@ def group_consecutive(findings: Sequence[OutlierHour]) -> list[list[OutlierHour]
 def release_before(
     at: int, versions: Mapping[int, Mapping[int, tuple[int, float]]]
 ) -> SuspectedRelease | None:
-    """The last change of version in this hour or shortly before; going back to an old one is a change too, and so is
-    the next step of a release. `versions`: (attempts, the first end) of a workflow, by hour and version."""
+    """Return the last version change in this hour or shortly before it.
+
+    A rollback and the next stage of a canary release also count as changes. `versions` has a workflow's (attempts,
+    first end time) by hour and version.
+    """
     own = versions.get(at, {})
     enough = _RELEASE_SHARE_MIN * sum(attempts for attempts, _ in own.values())
     hours = sorted((hour for hour in versions if hour <= at), reverse=True)
@@ -178,7 +191,7 @@ def _is_outlier(found: OutlierHour) -> bool:
 
 
 def _g_test_score(*sides: tuple[float, int]) -> float:
-    """That sides of (share, n) differ, in standard deviations: the root of the G statistic."""
+    """Return how much the (share, n) samples differ, in standard deviations: the square root of the G statistic."""
     both = sum(share * n for share, n in sides) / sum(n for _, n in sides)
     cells = [cell for share, n in sides for cell in ((share, both, n), (1 - share, 1 - both, n))]
     return math.sqrt(max(2 * sum(n * p * math.log(p / q) for p, q, n in cells if p > 0), 0.0))

@@ -1,8 +1,8 @@
-"""Which ways executions took, and what is needed to draw them on a graph.
+"""Finds the paths that executions took, and the data needed to show them on a graph.
 
-A path has the steps in the order in which they began, so neighbours in it may be of parallel branches, and the ends of
-an edge may lie far apart. The edges of a workflow are therefore told by `pairs`: how many executions took both steps.
-A log has no definition and no branches of its own: its graph is made of `follows`.
+A path lists steps in the order in which they started. Adjacent steps may be in parallel branches, and the two ends of
+an edge may be far apart. A workflow's edges are therefore weighted by `pairs`, the number of executions that ran both
+steps. An imported log has no definition or branches, so its graph is built from `follows`.
 """
 
 # ruff: noqa: S608 - see scope.py
@@ -22,17 +22,17 @@ if TYPE_CHECKING:
 
 variants_max: Final = 10_000
 variants_bytes_max: Final = limits.answer_bytes_max // 2
-"""Of the names in all paths of an answer; further variants count as rare."""
+"""The total size of the step names in all paths of a response. Further variants count as rare."""
 paired_steps_max: Final = 200
-"""Those that were taken most: 19,900 pairs at most."""
+"""The number of most frequent steps that are paired, which gives at most 19,900 pairs."""
 follows_max: Final = 10_000
 versions_max: Final = 100
 executions_exact_max: Final = 8_000_000
-"""Quantiles of more are approximate: exact ones need all durations in memory."""
+"""Above this many executions, quantiles are approximate. Exact ones need all durations in memory."""
 
 
 class StepRepetition(Struct, frozen=True):
-    """How often a step began within one execution, where that is not always once."""
+    """How often a step started within one execution, for a step that sometimes repeats."""
 
     step: str
     min: int
@@ -40,7 +40,7 @@ class StepRepetition(Struct, frozen=True):
 
 
 class PathVariant(Struct, frozen=True):
-    """The executions with one path. `example`: the one that ended last."""
+    """Statistics for the executions that share one path. `example` is the one that ended last."""
 
     steps: list[str]
     loops: list[StepRepetition]
@@ -52,7 +52,7 @@ class PathVariant(Struct, frozen=True):
 
 
 class RareVariants(Struct, frozen=True):
-    """The variants that are not listed."""
+    """Totals for the variants that are not listed."""
 
     variants: int = 0
     executions: int = 0
@@ -61,7 +61,7 @@ class RareVariants(Struct, frozen=True):
 
 
 class PathStepStats(Struct, frozen=True):
-    """`mean_s`: of an attempt, from its turn to its end."""
+    """Statistics for one step. `mean_s` is the mean time from when an attempt became ready until it ended."""
 
     step: str
     executions: int
@@ -71,8 +71,13 @@ class PathStepStats(Struct, frozen=True):
 
 
 class PathReport(Struct, frozen=True):
-    """`versions`: (version, executions). `pairs`: (a, b, executions), a < b. `follows`: (a, b, how often); None is the
-    beginning or the end of a case. `is_graph_whole`: no bound has cut these or `steps`."""
+    """The result of a path analysis.
+
+    - `versions` has (version, executions) tuples.
+    - `pairs` has (a, b, executions) tuples, with a < b.
+    - `follows` has (a, b, count) tuples. None is the start or end of a case.
+    - `is_graph_whole` is False if a limit truncated `pairs`, `follows` or `steps`.
+    """
 
     executions: int = 0
     versions: list[tuple[int | None, int]] = []
@@ -86,7 +91,7 @@ class PathReport(Struct, frozen=True):
 
 
 def find_paths(tables: AnalyticsViews, scope: InsightScope, limit: int) -> PathReport:
-    """The `limit` most frequent variants."""
+    """Return a report with the `limit` most frequent variants."""
     versions = tables.rows(
         f"SELECT version, count(*) FROM {scope.from_clause(EXECUTIONS)} GROUP BY 1 ORDER BY 1 DESC",
         scope.workflow,
@@ -119,7 +124,7 @@ def find_paths(tables: AnalyticsViews, scope: InsightScope, limit: int) -> PathR
 
 
 def _create_temp_tables(tables: AnalyticsViews, scope: InsightScope, quantile: str) -> None:
-    """The tables `variants`, with a row for each, and `sets`, the same without order and repetitions."""
+    """Create the table `variants`, with one row per path, and `sets`, which ignores order and repetition."""
     tables.rows(
         f"""CREATE OR REPLACE TEMP TABLE variants AS SELECT row_number() OVER (ORDER BY n DESC, path) AS place, * FROM (
           SELECT path, count(*) AS n, count_if(status = 'failed') AS failed, sum(duration_s) AS seconds,
@@ -148,7 +153,7 @@ def _variants(tables: AnalyticsViews, scope: InsightScope, limit: int) -> list[P
 
 
 def _loops(tables: AnalyticsViews, scope: InsightScope, count: int) -> dict[int, list[StepRepetition]]:
-    """By the place of the variant. Executions without any repetition are not looked at, but counted."""
+    """Return the repeated steps by variant rank. Executions without repetition are only counted, not expanded."""
     found = tables.rows(
         f"""SELECT place, step, if(sum(looping) < any_value(n), 1, min(times)), max(times) FROM (
           SELECT place, n, looping, unnest(path) AS step, unnest(path_counts) AS times,
@@ -167,7 +172,7 @@ def _loops(tables: AnalyticsViews, scope: InsightScope, count: int) -> dict[int,
 
 
 def _steps(tables: AnalyticsViews, scope: InsightScope) -> list[PathStepStats]:
-    """Those that were taken most first; one beyond the bound."""
+    """Return step statistics, most frequent first. One extra row is fetched to detect truncation."""
     found = tables.rows(
         f"""SELECT step, executions, coalesce(attempts, 0), coalesce(failures, 0), coalesce(mean_s, 0)
         FROM (SELECT step, sum(n) AS executions FROM (SELECT unnest(taken) AS step, n FROM sets) GROUP BY step)
@@ -191,7 +196,7 @@ def _pairs(tables: AnalyticsViews, steps: list[str]) -> list[tuple[str, str, int
 
 
 def _follows(tables: AnalyticsViews) -> list[tuple[str | None, str | None, int]]:
-    """The most frequent first; one beyond the bound."""
+    """Return directly-follows counts, most frequent first. One extra row is fetched to detect truncation."""
     return tables.rows(
         f"""SELECT a, b, sum(n) FROM (
           SELECT unnest(list_prepend(NULL, path)) AS a, unnest(list_append(path, NULL)) AS b, n FROM variants)

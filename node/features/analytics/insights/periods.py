@@ -1,4 +1,4 @@
-"""Periods by their names, in UTC: `2026-11`, `2026-11-03`, `2026-W48`, and `A..B`."""
+"""Parses named periods in UTC: `2026-11`, `2026-11-03`, `2026-W48` and `A..B`."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ _NAMED: Final = re.compile(r"(\d{4})-(?:W(\d\d)|(\d\d)(?:-(\d\d))?)", re.ASCII)
 
 
 def parse_named_period(name: str, text: str) -> tuple[float, float]:
-    """(since, until). Of `A..B` all of B is in it, unless that is a time. Raises ApiError, about the parameter
-    `name`."""
+    """Return (since, until) for a named period. Raises an ApiError about the parameter `name`.
+
+    `A..B` includes all of B, unless B is a point in time.
+    """
     first, dots, last = (each.strip() for each in text.partition(".."))
     if not dots and not _NAMED.fullmatch(first):
         raise invalid_query(name, f"must have periods as {PERIOD_FORMATS}, got {text[:50]!r}")

@@ -1,4 +1,4 @@
-"""Insights as the API has them: each function gives the object of the schema that stands behind it."""
+"""Converts insights to API responses. Each conversion function is followed by its JSON schema."""
 
 from __future__ import annotations
 
@@ -59,16 +59,16 @@ def _or_null(properties: dict[str, Json]) -> Json:
 
 
 def round_floats(value: Any) -> Any:
-    """To the microsecond of the tables: sums differ in their last digits with the order of the files."""
+    """Round all floats to microseconds, because the last digits of a sum depend on the order of the files."""
     if isinstance(value, float):
-        return round(value, 6) + 0.0  # never -0.0
+        return round(value, 6) + 0.0  # Adding 0.0 avoids -0.0.
     if isinstance(value, dict):
         return {name: round_floats(each) for name, each in value.items()}
     return [round_floats(each) for each in value] if isinstance(value, list) else value
 
 
 def period_object(since: float, until: float) -> ResponseObject:
-    """Null: no end was given."""
+    """Return `since` and `until` as strings, with None for an open end."""
     return {
         name: time_text(at) if math.isfinite(at) else None
         for name, at in (("since", since), ("until", until))
@@ -76,7 +76,7 @@ def period_object(since: float, until: float) -> ResponseObject:
 
 
 def scope_object(scope: InsightScope) -> ResponseObject:
-    """What was asked for."""
+    """Return the requested workflow, version and period."""
     return {"workflow": scope.workflow, "version": scope.version, **period_object(scope.since, scope.until)}
 
 
@@ -86,7 +86,7 @@ _SCOPE: Final = {"workflow": TEXT, "version": COUNT_OR_NULL, "since": TIME_OR_NU
 
 
 def time_object(found: TimeBreakdown) -> ResponseObject:
-    """AnalyticsTime."""
+    """Build an `AnalyticsTime` response."""
     mean_s = sum(found.kinds)
 
     def spent(kinds: Sequence[float]) -> ResponseObject:
@@ -190,7 +190,7 @@ _TIME: Final = {
 
 
 def paths_object(found: PathReport) -> ResponseObject:
-    """AnalyticsPaths."""
+    """Build an `AnalyticsPaths` response."""
 
     def with_share(group: Any) -> ResponseObject:
         return {**to_builtins(group), "share": ratio(group.executions, found.executions)}
@@ -244,7 +244,7 @@ _PATHS: Final = {
 
 
 def comparison_object(found: ScopeComparison, a: InsightScope, b: InsightScope) -> ResponseObject:
-    """AnalyticsComparison."""
+    """Build an `AnalyticsComparison` response."""
     split = found.split
     return {
         "workflow": a.workflow,
@@ -347,7 +347,7 @@ _COMPARISON: Final = {
 
 
 def anomalies_object(found: AnomalyReport) -> ResponseObject:
-    """AnalyticsAnomalies."""
+    """Build an `AnalyticsAnomalies` response."""
     return {
         "anomalies": [_anomaly(each) for each in found.anomalies],
         "found": found.found,

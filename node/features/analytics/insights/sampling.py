@@ -1,4 +1,4 @@
-"""Parts of a period, and which of them are read when there is no time for all."""
+"""Splits a period into buckets, and samples them when reading all would take too long."""
 
 from __future__ import annotations
 
@@ -9,12 +9,15 @@ from typing import Final
 from node.features.analytics.schema import DAY_S
 
 buckets_max: Final = 125
-"""Of a series: a month in parts of six hours."""
+"""The most buckets in a time series. This fits a month of six-hour buckets."""
 _WIDTHS_S: Final = (60, 300, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200, DAY_S)
 
 
 def split_into_buckets(since: float, until: float) -> tuple[int, int, int]:
-    """(beginning, width, count) of at most `parts_max` equal parts that cover both times, and begin at round ones."""
+    """Return (start, width, count) of at most `buckets_max` equal buckets that cover the period.
+
+    The buckets start at round times.
+    """
     days = math.floor((until - since) / DAY_S / (buckets_max - 2)) + 1
     for width_s in (*_WIDTHS_S, days * DAY_S):
         first = math.floor(since / width_s)
@@ -25,8 +28,11 @@ def split_into_buckets(since: float, until: float) -> tuple[int, int, int]:
 
 
 def sample_by_size(sizes: Sequence[float], count: int) -> dict[int, float]:
-    """About `count` places, evenly spread, each with how many it stands for. The chance of one is in proportion to its
-    size, so one that stands out is certain, and stands for itself alone. None of size 0 is among them."""
+    """Select about `count` evenly spread indexes, and return the sampling weight of each.
+
+    The probability of selection is proportional to size. An unusually large item is always selected, with weight 1.
+    Items of size 0 are never selected.
+    """
     rest = {at: size for at, size in enumerate(sizes) if size > 0}
     weights: dict[int, float] = {}
     while rest:

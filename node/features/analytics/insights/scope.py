@@ -1,6 +1,6 @@
-"""Which executions are meant, and the pieces of SQL that all insights share.
+"""Selects the executions for an insight, and defines the SQL fragments that all insights share.
 
-Statements are put together of constants and numbers; the workflow's name is always the parameter `$1`.
+Statements are built only from constants and numbers. The workflow name is always passed as the parameter `$1`.
 """
 
 from __future__ import annotations
@@ -13,18 +13,20 @@ from msgspec import Struct
 from node.features.analytics.schema import EXECUTIONS, LOG_PREFIX, TEST_RUN, TableSchema
 
 TIME_COLUMNS: Final = ("queued_s", "limited_s", "waited_s", "ran_s", "retried_s")
-"""Of time, as the columns are named."""
+"""The column names of the five time categories."""
 ATTEMPT_DURATION: Final = "(queued_s + limited_s + waited_s + ran_s)"
-"""Of an attempt: from its turn to its end."""
+"""The SQL for the time from when an attempt became ready until it ended."""
 HAS_FAILED: Final = "status IN ('retried', 'failed', 'dead_letter')"
-"""Of an attempt."""
+"""The SQL condition for a failed attempt."""
 
 steps_max: Final = 10_000
-"""In an answer: as many as a workflow can have. Of a log with more, those that matter most."""
+"""The most steps in a response, which is also the most in a workflow. Larger logs keep their most
+significant steps.
+"""
 
 
 class InsightScope(Struct, frozen=True):
-    """The executions of a workflow, or the cases of a log, that ended from `since` on and before `until`; no trials."""
+    """Selects a workflow's executions, or a log's cases, that ended in [since, until). Test runs are excluded."""
 
     workflow: str
     since: float = -math.inf
@@ -33,11 +35,11 @@ class InsightScope(Struct, frozen=True):
 
     @property
     def is_log(self) -> bool:
-        """It was imported."""
+        """Whether the scope refers to an imported log."""
         return self.workflow.startswith(LOG_PREFIX)
 
     def from_clause(self, table: TableSchema) -> str:
-        """What stands behind FROM; more conditions may follow, with AND."""
+        """Return the SQL that follows FROM, including WHERE. More conditions can be appended with AND."""
         period = period_condition(table.ended, self.since, self.until)
         return f"{table.name} WHERE workflow = $1 AND kind <> '{TEST_RUN}' AND {period}{self._version_condition(table)}"
 
@@ -54,7 +56,7 @@ class InsightScope(Struct, frozen=True):
 
 
 def period_condition(column: str, since: float, until: float) -> str:
-    """A condition by which files are passed over. Either end may be infinite."""
+    """Return a time range condition that lets DuckDB skip files. Either end may be infinite."""
     ends = ((">=", since), ("<", until))
     conditions = [
         f"{column} {sign} make_timestamptz({round(at * 1e6)})" for sign, at in ends if math.isfinite(at)
@@ -63,5 +65,5 @@ def period_condition(column: str, since: float, until: float) -> str:
 
 
 def ratio(part: float, whole: float) -> float:
-    """0 of nothing."""
+    """Return `part / whole`, or 0 if `whole` is 0."""
     return part / whole if whole else 0.0

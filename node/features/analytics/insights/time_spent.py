@@ -1,8 +1,8 @@
-"""Where the time of executions goes: by kind, by step along the critical path, and over the period.
+"""Breaks down execution time by category, by step along the critical path, and over the period.
 
-Counts, means, the five kinds and the slowest are always of all executions. Above the bounds below, quantiles are of a
-random sample, and the steps of some parts of the period: files are read in groups of rows that lie close in time, so
-any other sample of steps costs nearly as much as all of them.
+Counts, means, the five categories and the slowest executions are always exact. Above the limits in this module,
+quantiles come from a random sample, and step times from a sample of time buckets. Files are read in row groups that are
+close in time, so any other sample of steps would cost almost as much as reading all.
 """
 
 # ruff: noqa: S608 - see scope.py
@@ -29,9 +29,12 @@ if TYPE_CHECKING:
     from node.features.analytics.process.tables import AnalyticsViews
 
 executions_exact_max: Final = 1_000_000
-"""Quantiles of more are of a sample."""
+"""Above this many executions, quantiles come from a sample."""
 attempts_exact_max: Final = 5_000_000
-"""The steps of more are of a sample of a quarter as many; a core adds up some seven million in a second."""
+"""Above this many attempts, step times come from a sample a quarter of this size.
+
+One core aggregates about seven million attempts per second.
+"""
 slowest_max: Final = 10
 _SAMPLE_ONE_IN: Final = 32
 _BUCKETS_READ_MIN: Final = 8
@@ -39,7 +42,7 @@ _NO_TIME: Final = (0.0,) * len(TIME_COLUMNS)
 
 
 class StepTimeBreakdown(Struct, frozen=True):
-    """`kinds`: its seconds on the critical path, as means over all executions, in the order of KINDS."""
+    """One step's statistics. `kinds` has its mean critical-path seconds per execution, in `TIME_COLUMNS` order."""
 
     step: str
     attempts: int
@@ -49,7 +52,7 @@ class StepTimeBreakdown(Struct, frozen=True):
 
 
 class BucketTimeBreakdown(Struct, frozen=True):
-    """The executions that ended in one part of the period. `kinds`: means."""
+    """Statistics for the executions that ended in one time bucket. `kinds` has the mean of each time category."""
 
     since: float
     executions: int
@@ -68,8 +71,11 @@ class SlowExecution(Struct, frozen=True):
 
 
 class TimeBreakdown(Struct, frozen=True):
-    """`kinds` = `outside_steps` + those of `steps`. `quantiles_of`, `steps_of`: the share of the rows that were
-    read."""
+    """The time breakdown of a set of executions.
+
+    `kinds` equals `outside_steps` plus the `kinds` of all `steps`. `quantiles_of` and `steps_of` are the fractions of
+    rows that were read.
+    """
 
     executions: int = 0
     failed: int = 0
@@ -86,7 +92,7 @@ class TimeBreakdown(Struct, frozen=True):
 
 
 class _BucketSums(NamedTuple):
-    """Of one part of the period."""
+    """The totals of one time bucket."""
 
     executions: int = 0
     failed: int = 0
@@ -101,7 +107,11 @@ class _Buckets(NamedTuple):
     number: int
 
     def index_sql(self, column: str) -> str:
-        """The last one has what a clock that is ahead has put behind it. A small type is grouped without hashing."""
+        """Return the SQL for a timestamp's bucket index.
+
+        The last bucket also takes later times, which a fast clock can produce. The small type lets DuckDB group without
+        hashing.
+        """
         index = f"(epoch_us({column}) - ({self.since * 10**6})) // {self.width_s * 10**6}"
         return f"least({index}, {self.number - 1})::UTINYINT"
 
@@ -111,7 +121,6 @@ class _Buckets(NamedTuple):
 
 
 def compute_time_breakdown(tables: AnalyticsViews, scope: InsightScope) -> TimeBreakdown:
-    """See above."""
     buckets = _buckets(tables, scope)
     sums = _sums(tables, scope, buckets)
     executions = sum(each.executions for each in sums)
@@ -154,7 +163,7 @@ def compute_time_breakdown(tables: AnalyticsViews, scope: InsightScope) -> TimeB
 def scale_to_totals(
     steps: Sequence[StepTimeBreakdown], attempts: int, kinds: Sequence[float]
 ) -> list[StepTimeBreakdown]:
-    """Estimates, scaled so that they add up to what is known of all executions."""
+    """Scale sampled step estimates so that they add up to the exact totals."""
     by_count = ratio(attempts, sum(step.attempts for step in steps))
     by_kind = [ratio(whole, sum(step.kinds[at] for step in steps)) for at, whole in enumerate(kinds)]
     return [
@@ -179,7 +188,11 @@ def _buckets(tables: AnalyticsViews, scope: InsightScope) -> _Buckets:
 
 
 def _sums(tables: AnalyticsViews, scope: InsightScope, buckets: _Buckets) -> list[_BucketSums]:
-    """Leaves the table `sums`, with a sample of each part's durations: to read them again would take a third more."""
+    """Return the totals of each bucket.
+
+    This also creates the table `sums`, with a sample of each bucket's durations. Reading them again would take a third
+    longer.
+    """
     tables.rows(
         f"""CREATE OR REPLACE TEMP TABLE sums AS
         SELECT {buckets.index_sql("ended_at")} AS part, count(*), sum((status = 'failed')::INTEGER), sum(attempts),
@@ -205,7 +218,7 @@ def _outside_steps(tables: AnalyticsViews, scope: InsightScope) -> list[float]:
 def _quantiles(
     tables: AnalyticsViews, scope: InsightScope, buckets: _Buckets, executions: int
 ) -> dict[int | None, tuple[float | None, float | None]]:
-    """(median, p95) by part; None: of all."""
+    """Return (median, p95) for each bucket, and for all executions under the key None."""
     select = "SELECT part, quantile_cont(duration_s, [0.5, 0.95]) FROM ({}) GROUP BY ROLLUP (part)"
     if executions > executions_exact_max:
         found = tables.rows(select.format("SELECT part, unnest(durations) AS duration_s FROM sums"))
@@ -218,8 +231,8 @@ def _quantiles(
 
 
 def _slowest(tables: AnalyticsViews, scope: InsightScope, sums: Sequence[_BucketSums]) -> list[SlowExecution]:
-    # So many parts have one that is at least as slow, and most groups of rows have none. Without MATERIALIZED the
-    # files are read twice.
+    # At least `slowest_max` buckets have an execution that reaches the cutoff, and most row groups have none. Without
+    # MATERIALIZED the files are read twice.
     longest = sorted((each.longest_s for each in sums if each.executions), reverse=True)
     found = tables.rows(
         f"""WITH slow AS MATERIALIZED (
@@ -232,8 +245,11 @@ def _slowest(tables: AnalyticsViews, scope: InsightScope, sums: Sequence[_Bucket
 
 
 def _buckets_to_read(sums: Sequence[_BucketSums]) -> dict[int, float] | None:
-    """With their weights; None: all. A part counts by its attempts, its time and its failures, so that a bad hour is
-    neither missed nor taken for a bad week."""
+    """Return the buckets to sample with their weights, or None to read all.
+
+    A bucket's size combines its attempts, time and failures, so that a bad hour is neither missed nor mistaken for a
+    bad week.
+    """
     attempts = sum(each.attempts for each in sums)
     if attempts <= attempts_exact_max:
         return None
@@ -254,7 +270,7 @@ def _steps(
     weights: Mapping[int, float] | None,
     executions: int,
 ) -> list[StepTimeBreakdown]:
-    """As making/rows.py adds them up: an attempt that was tried again counts wholly as trying again."""
+    """Return each step's times. As in row_builders/rows.py, a retried attempt counts entirely as retry time."""
     index, bucket_filter = "0", "true"
     if weights is not None:
         index = buckets.index_sql(STEPS.ended)

@@ -1,1 +1,4 @@
-"""The processes of analytics: `serving.py` is what they do, `children.py` how a node keeps them."""
+"""The child processes that read and write the analytics tables.
+
+Start with `server.py`, their entry point. `supervisor.py` starts and monitors them from the node.
+"""

@@ -1,4 +1,7 @@
-"""DuckDB as all our processes have it: one thread, bounded memory, nothing fetched, and tables made of files."""
+"""DuckDB setup and SQL helpers for the analytics processes.
+
+Every database has one thread and limited memory, downloads nothing, and reads its tables from Parquet files.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +19,13 @@ Connection = duckdb.DuckDBPyConnection
 
 
 def connect() -> Connection:
-    """A database in memory. It has no place to put things aside before `spill_into`."""
+    """Open an in-memory database. It cannot spill to disk until `spill_into` is called."""
     connection = duckdb.connect(
         config={
             "threads": 1,
             "async_threads": 0,
-            "memory_limit": f"{limits.query_memory_bytes_max * 5 // 8}B",  # the rest is not counted by DuckDB
+            # The rest is for memory that DuckDB does not count.
+            "memory_limit": f"{limits.query_memory_bytes_max * 5 // 8}B",
             "temp_directory": "",
             "max_temp_directory_size": f"{limits.query_disk_bytes_max}B",
             "autoinstall_known_extensions": False,
@@ -37,29 +41,31 @@ def connect() -> Connection:
 
 
 def spill_into(connection: Connection, folder: Path) -> None:
-    """For what does not fit into memory."""
+    """Set the folder for temporary data that does not fit in memory."""
     connection.execute(f"SET temp_directory = {sql_literal(folder / 'spill')}")
 
 
 def sql_literal(text: object) -> str:
-    """As a literal of SQL, where no parameter can stand."""
+    """Return an SQL string literal, for places where a parameter is not allowed."""
     pieces = ["'" + piece.replace("'", "''") + "'" for piece in str(text).split("\0")]
     return pieces[0] if len(pieces) == 1 else f"({' || chr(0) || '.join(pieces)})"
 
 
 def sql_literals(texts: Iterable[object]) -> str:
-    """The same of several, with commas."""
+    """Return comma-separated SQL string literals."""
     return ", ".join(map(sql_literal, texts))
 
 
 def column_list(table: TableSchema) -> str:
-    """For a SELECT."""
+    """Return the table's quoted column names for a SELECT."""
     return ", ".join(f'"{column.name}"' for column in table.columns)
 
 
 def select_from_parts(table: TableSchema, parts: Iterable[TablePart], folder: Path | None = None) -> str:
-    """A SELECT of the table, with the columns that this version knows. `folder`: where the files are, if not in their
-    places."""
+    """Return a SELECT of a table's rows in these parts, with the columns that this version knows.
+
+    Pass `folder` if the files are not in their final location.
+    """
     files = sorted(
         (file.columns, str(part.path(table.name) if folder is None else folder / part.file_name(table.name)))
         for part in parts

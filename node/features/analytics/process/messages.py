@@ -1,4 +1,4 @@
-"""What passes between a node and its processes of analytics: one job, and then its ending."""
+"""The messages between a node and its analytics processes. Each request gets one response."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ READER = "reader"
 
 
 class ReaderRequest(Struct, frozen=True):
-    """For a reader. `work`: an empty folder. `workflows`: (tenant, id) of those that the caller may read; None: all."""
+    """A query for a reader. `work` is an empty working folder.
+
+    `workflows` has the (tenant, ID) pairs that the caller may read, or is None for all.
+    """
 
     query: Raw = msgspec.field(name="inquiry")
     work: str
@@ -24,7 +27,7 @@ class ReaderRequest(Struct, frozen=True):
 
 
 class ReaderResult(Struct, frozen=True):
-    """What an inquiry has given, and the gaps that the catalog had at that moment."""
+    """A query's result, and the gaps that the catalog listed when it ran."""
 
     value: Raw
     gaps: list[DataGap]
@@ -32,7 +35,7 @@ class ReaderResult(Struct, frozen=True):
 
 
 class IngesterRequest(Struct, frozen=True):
-    """For the keeper."""
+    """A job for the ingester."""
 
     job: AnyIngesterJob = msgspec.field(name="chore")
     bounds: IngesterContext
@@ -40,7 +43,10 @@ class IngesterRequest(Struct, frozen=True):
 
 
 class JobResponse(Struct, frozen=True):
-    """`value`, or else `failure`. `damaged`: parts that could not be read. `fault`: where a bug of ours was."""
+    """The outcome of a job: either a `value` or a `failure`.
+
+    `damaged` names the parts that could not be read. `fault` is the traceback of an internal error.
+    """
 
     value: Raw = Raw(b"\xc0")
     failure: SerializedError | None = None

@@ -1,8 +1,10 @@
-"""A process of analytics: it says that it is ready, and does one job at a time, until the node closes the socket.
+"""The entry point of an analytics process.
 
-    python -m node.features.analytics.process.serving keeper|reader NODE_PID SOCKET FOLDER
+    python -m node.features.analytics.process.server KIND NODE_PID SOCKET FOLDER
 
-The node watches its time and its memory, and kills it; nothing that it leaves half done counts.
+KIND is the value of `INGESTER` or `READER` in messages.py. The process reports that it is ready, and then runs one job
+at a time until the node closes the socket. The node kills it if it exceeds its time or memory limit. Unfinished work
+has no effect.
 """
 
 from __future__ import annotations
@@ -45,27 +47,27 @@ from thaiyyal.host.limits import confine, keep_memory_private
 
 _NICE: Final = 10
 _ADDRESS_SPACE_BYTES_MAX: Final = 8 * limits.query_memory_bytes_max
-"""For what is asked for at once, between two looks of the node. DuckDB reserves a gigabyte that it never touches."""
+"""A backstop for large allocations between two memory checks. DuckDB reserves a gigabyte that it never uses."""
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class _DamagedParts(Exception):
-    """Of these parts."""
+    """Some parts cannot be read. The arguments are their names."""
 
 
 class AnalyticsReader:
-    """Each inquiry gets a database of its own, which is made while nobody waits."""
+    """Runs each query in a fresh database, which is created in advance while the process is idle."""
 
     def __init__(self) -> None:
         self._next: Connection | None = None
 
     def prepare(self) -> None:
-        """For the next one."""
+        """Create the database for the next query."""
         self._next = self._next or connect()
-        decode_analytics_query(_encode(Select("")))  # imports all kinds
+        decode_analytics_query(_encode(Select("")))  # Imports all query types.
 
     def run_job(self, request: ReaderRequest) -> ReaderResult:
-        """Raises what the inquiry does."""
+        """Run a query, and propagate its errors."""
         query = decode_analytics_query(request.query)
         parts: list[TablePart] = []
         gaps, visible = [], request.workflows
@@ -104,7 +106,10 @@ def _has_expected_size(part: TablePart) -> bool:
 
 
 def _may_indicate_damage(error: BaseException | None) -> bool:
-    """Not what people get wrong every day: looking at all files takes its time."""
+    """Return whether a damaged file could have caused the error.
+
+    Common SQL mistakes are excluded, because verifying all files is slow.
+    """
     query_errors = (
         duckdb.ParserException,
         duckdb.BinderException,
@@ -121,7 +126,7 @@ def _check_parts(parts: list[TablePart], is_intact: Callable[[TablePart], bool])
 
 
 def run_to_response(work: Callable[[], object]) -> JobResponse:
-    """Whatever happens."""
+    """Run a function, and convert its result or any exception into a response."""
     try:
         return JobResponse(msgspec.Raw(_encode(work())))
     except _DamagedParts as damaged:
@@ -151,9 +156,8 @@ def run_to_response(work: Callable[[], object]) -> JobResponse:
         )
     except Exception as error:
         failure = ThaiyyalError("analytics has failed by a fault of ours; see the node's log")
-        where = (
-            "".join(traceback.format_tb(error.__traceback__)) + type(error).__name__
-        )  # its text may have values
+        # The message is omitted because it may contain user data.
+        where = "".join(traceback.format_tb(error.__traceback__)) + type(error).__name__
         return JobResponse(failure=serialize_error(0, failure), fault=where)
 
 
@@ -192,7 +196,7 @@ def _serve_ingester(node_socket: socket.socket, messages: IO[bytes]) -> None:
 def _serve_reader(node_socket: socket.socket, messages: IO[bytes]) -> None:
     reader = AnalyticsReader()
     reader.prepare()
-    os.nice(_NICE // 2)  # somebody waits for it
+    os.nice(_NICE // 2)  # A caller is waiting for each query.
     node_socket.sendall(encode_frame(JobResponse()))
     while message := _receive(messages):
         request = msgspec.msgpack.decode(message, type=ReaderRequest)
@@ -201,11 +205,11 @@ def _serve_reader(node_socket: socket.socket, messages: IO[bytes]) -> None:
 
 
 def main() -> None:
-    """See above."""
+    """Restrict this process, and serve jobs until the node disconnects."""
     kind, parent, descriptor, folder = sys.argv[1:]
     confine(parent_pid=int(parent), address_space_bytes_max=_ADDRESS_SPACE_BYTES_MAX, open_files_max=1024)
     keep_memory_private()
-    os.setpgid(0, 0)  # a terminal's Ctrl-C is for the node; a session of its own would undo its low priority
+    os.setpgid(0, 0)  # Ctrl-C must reach only the node. A new session would undo the low priority.
     os.umask(0o077)
     os.chdir(folder)
     node_socket = socket.socket(fileno=int(descriptor))
@@ -213,7 +217,7 @@ def main() -> None:
     try:
         (_serve_ingester if kind == INGESTER else _serve_reader)(node_socket, node_socket.makefile("rb"))
     except ConnectionError:
-        os._exit(0)  # the node has gone
+        os._exit(0)  # The node has exited.
 
 
 if __name__ == "__main__":

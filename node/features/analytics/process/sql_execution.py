@@ -1,4 +1,4 @@
-"""A user's SELECT is run, and its rows become JSON."""
+"""Runs a user's SELECT statement and converts its rows to JSON."""
 
 from __future__ import annotations
 
@@ -21,14 +21,18 @@ _NON_FINITE_NUMBER: Final = re.compile(rb'("(?:[^"\\]|\\.)*")|-?(?:NaN|Infinity)
 def run_select(
     tables: AnalyticsViews, sql: str, rows_max: int, params: Mapping[str, Any] | None = None
 ) -> tuple[list[tuple[str, str]], bytes, int]:
-    """((name, type) of each column, an array of arrays, how many rows). Raises RequestInvalid and TooLarge."""
+    """Return the (name, type) of each column, the rows as a JSON array of arrays, and the row count.
+
+    Raises RequestInvalid or TooLarge.
+    """
     try:
         statement = validate_select(tables.connection, sql)
         values = _parameter_values(tables, statement, params or {})
         relation = tables.connection.sql(statement, params=values or None)
         columns = [(name, str(kind)) for name, kind in zip(relation.columns, relation.types, strict=True)]
         cells = ", ".join(_cell(f"#{at}", kind) for at, (_, kind) in enumerate(columns, 1))
-        source = f"({_strip_semicolon(statement)}\n)" if values else "query(?)"  # which takes no parameters
+        # query() accepts no parameters.
+        source = f"({_strip_semicolon(statement)}\n)" if values else "query(?)"
         lines = f"SELECT json_array({cells})::VARCHAR FROM {source} LIMIT {rows_max + 1}"  # noqa: S608
         found = tables.connection.execute(lines, values or [statement])
         rows: list[bytes] = []
@@ -52,7 +56,7 @@ def run_select(
 
 
 def _parameter_values(tables: AnalyticsViews, statement: str, params: Mapping[str, Any]) -> dict[str, Any]:
-    """Of the parameters that it has. Their names are the same in any letter case."""
+    """Return the values of the parameters that the statement uses. Names are case-insensitive."""
     [parsed] = tables.connection.extract_statements(statement)
     given = {name.lower(): value for name, value in params.items()}
     if len(given) < len(params):
@@ -70,9 +74,9 @@ def _parameter_values(tables: AnalyticsViews, statement: str, params: Mapping[st
 
 
 def _strip_semicolon(statement: str) -> str:
-    """Up to its semicolon: it is one statement, so only comments follow."""
+    """Return the statement up to its semicolon. It is a single statement, so only comments can follow."""
     data = statement.encode()
-    for at, kind in duckdb.tokenize(statement):  # they count in bytes
+    for at, kind in duckdb.tokenize(statement):  # Token offsets are in bytes.
         if kind == duckdb.token_type.operator and data[at : at + 1] == b";" and _has_keyword(data[:at]):
             return data[:at].decode()
     return statement
@@ -100,6 +104,6 @@ def _check_size(rows: int, size: int, rows_max: int) -> None:
 
 def _describe_error(error: duckdb.Error) -> str:
     text = str(error).strip()
-    if "json_array(" in text:  # where it is in our own statement helps nobody
+    if "json_array(" in text:  # A position in the wrapper statement would not help the user.
         text = text.partition("\n\nLINE ")[0]
     return text[:2000]

@@ -1,7 +1,7 @@
-"""What a user's SQL may be: one SELECT, of the tables and of nothing else.
+"""Validates that a user's SQL is a single SELECT that reads only the analytics tables.
 
-The type of a statement does not tell that: `WITH x AS (COPY … TO 'file') SELECT 1` is a SELECT. So its tree is gone
-through, and only what is known to read is let pass.
+The statement type is not enough, because `WITH x AS (COPY … TO 'file') SELECT 1` is a SELECT. So the whole syntax tree
+is checked, and only constructs that are known to be read-only are allowed.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ _ALLOWED_NODES: Final = frozenset({"SELECT_NODE", "SET_OPERATION_NODE", "RECURSI
 _ALLOWED_TABLE_FUNCTIONS: Final = frozenset(
     {"range", "generate_series", "unnest", "repeat", "json_each", "json_tree"}
 )
-"""Functions that stand for a table, and make it of their arguments alone."""
+"""Table functions that build their rows only from their arguments."""
 _FORBIDDEN_FUNCTIONS: Final = re.compile(
     r"json_(de)?serialize_.*|json_execute.*|current_setting|getenv|write_log|stats"
 )
-"""Those that take SQL in a text, or tell of the process and of rows that a condition has not seen yet."""
+"""Functions that take SQL as a string, or reveal information about the process or about unfiltered rows."""
 _NAME: Final = re.compile(r"[\w ]+")
 _SYSTEM_TABLES: Final = re.compile(r"(duckdb|sqlite|pg|pragma)_.*")
 
 
 def validate_select(connection: Connection, sql: str) -> str:
-    """The statement. Raises RequestInvalid, and duckdb.Error for what is no SQL."""
+    """Validate the SQL and return its statement. Raises RequestInvalid, or duckdb.Error if it does not parse."""
     statements = connection.extract_statements(sql)
     if len(statements) != 1:
         raise _refusal(f"a query is one SELECT, and this has {len(statements) or 'no'} statements")

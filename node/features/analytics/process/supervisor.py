@@ -1,5 +1,8 @@
-"""The processes of analytics as their node has them: each is started when it is needed, watched while it works, and
-ended when nobody has needed it for a while. One that dies costs the job that it had."""
+"""Supervises a node's analytics processes.
+
+A process is started on demand, monitored while it works, and stopped after it has been idle for a while. If it dies,
+only its current job fails.
+"""
 
 from __future__ import annotations
 
@@ -36,15 +39,18 @@ _decode: Final = msgspec.msgpack.Decoder(JobResponse).decode
 
 
 class AnalyticsProcessLost(Unavailable):
-    """No other voter is asked the same, and no client sends it again: it may have been the query that has ended it."""
+    """An analytics process died during a job.
+
+    The query may have caused the crash, so it is not tried on another voter, and clients do not retry it.
+    """
 
     def __init__(self, message: str) -> None:
         super().__init__(message)
-        self.limit = "query_process"  # a field, so that it travels
+        self.limit = "query_process"  # This field survives serialization between nodes.
 
 
 class AnalyticsProcess:
-    """One process after another, for one job at a time."""
+    """A child process that runs one job at a time, and is restarted when needed."""
 
     def __init__(
         self, kind: str, folder: Path, *, memory_bytes_max: int = limits.query_memory_bytes_max
@@ -59,17 +65,20 @@ class AnalyticsProcess:
 
     @property
     def pid(self) -> int | None:
-        """None: there is no process now."""
+        """The process ID, or None if no process is running."""
         return None if self._process is None or self._process.returncode is not None else self._process.pid
 
     async def prepare(self) -> None:
-        """Start it, if there is none; `do` tells what is wrong with that."""
+        """Start the process if it is not running. Errors are left for `run_job` to report."""
         if self.pid is None:
             with contextlib.suppress(OSError, EOFError):
                 await self._start()
 
     async def run_job(self, job: msgspec.Struct, s_max: float) -> JobResponse:
-        """Raises TooLarge at a limit, and Unavailable when the process is lost. Who is cancelled kills it."""
+        """Run a job and return its result. Cancelling the call kills the process.
+
+        Raises TooLarge if a limit is exceeded, or Unavailable if the process dies.
+        """
         loop = asyncio.get_running_loop()
         try:
             if self.pid is None:
@@ -141,7 +150,7 @@ class AnalyticsProcess:
             response.cancel()
 
     def memory_bytes(self) -> int:
-        """What it has now, beside the files that it shares with others."""
+        """Return the resident memory of the process, excluding shared file mappings."""
         try:
             _, resident, shared, *_ = Path(f"/proc/{self.pid}/statm").read_bytes().split()
         except (OSError, ValueError):
@@ -149,7 +158,7 @@ class AnalyticsProcess:
         return (int(resident) - int(shared)) * _PAGE_BYTES
 
     async def stop(self) -> None:
-        """Whatever it is doing."""
+        """Kill the process, even if it is running a job."""
         process, streams, self._process, self._streams = self._process, self._streams, None, None
         if streams is not None:
             streams[1].transport.abort()
@@ -167,7 +176,7 @@ async def _read_message(reader: asyncio.StreamReader) -> JobResponse:
 
 
 class ReaderPool:
-    """Owner of the processes that answer inquiries, and of the turns."""
+    """Manages the reader processes, and limits concurrent queries per tenant and in total."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -180,17 +189,20 @@ class ReaderPool:
 
     @property
     def busy(self) -> int:
-        """Queries under way."""
+        """The number of running queries."""
         return len(self._busy)
 
     @property
     def pids(self) -> list[int]:
-        """Of all."""
+        """The IDs of all running reader processes."""
         return [child.pid for child in (*self._idle, *self._busy) if child.pid is not None]
 
     @contextlib.asynccontextmanager
     async def acquire(self, tenant: str | None, *, is_own: bool = False) -> AsyncIterator[AnalyticsProcess]:
-        """When it is this tenant's turn. Raises Overloaded. The node's own work has a turn beside those of callers."""
+        """Wait for a free slot for the tenant, and yield a reader. Raises Overloaded.
+
+        The node's own queries (`is_own`) have a separate slot.
+        """
         async with self._internal_slot if is_own else self._acquire_slot(tenant):
             child = self._idle.pop() if self._idle else AnalyticsProcess(READER, self._folder)
             self._busy.add(child)
@@ -198,9 +210,8 @@ class ReaderPool:
                 yield child
             finally:
                 self._busy.discard(child)
-                if (
-                    child.memory_bytes() > limits.query_memory_bytes_max // 2
-                ):  # the next one is to have all of it
+                # The next query must have the full memory limit available.
+                if child.memory_bytes() > limits.query_memory_bytes_max // 2:
                     await asyncio.shield(child.stop())
                 if child.pid is not None:
                     self._idle.append(child)
@@ -232,14 +243,14 @@ class ReaderPool:
                 del self._request_counts[tenant], self._tenant_slots[tenant]
 
     async def stop_idle(self, before: float) -> None:
-        """Those that were used last before this time of the loop."""
+        """Stop the readers that were last used before the given event loop time."""
         for child in [child for child in self._idle if child.used_at < before]:
             if child in self._idle:
                 self._idle.remove(child)
                 await child.stop()
 
     async def close(self) -> None:
-        """Ends all."""
+        """Stop all readers."""
         for child in (*self._idle, *self._busy):
             await child.stop()
 
@@ -252,7 +263,7 @@ def _overloaded_error(count_max: int, what: str, limit: str) -> Overloaded:
 
 @contextlib.asynccontextmanager
 async def work_folder(folder: Path) -> AsyncIterator[Path]:
-    """An empty one, as the processes name it: within `folder`. It is gone afterwards. Raises StorageFull."""
+    """Create a temporary working folder, and yield its path relative to `folder`. Raises StorageFull."""
     work = WORK_FOLDER / secrets.token_hex(8)
     try:
         folder.mkdir(mode=0o700, exist_ok=True)  # noqa: ASYNC240 - microseconds

@@ -1,4 +1,4 @@
-"""The tables as one inquiry has them: views of the files that its caller may read, in a database of its own."""
+"""The tables that one query sees: views of the files that its caller may read, in a private database."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ from node.features.analytics.store.parts import TablePart
 
 
 class AnalyticsViews:
-    """`executions`, `steps` and `waits` are views of `connection`, which opens no other file but those in `work`, and
-    whose settings are locked. Users' own SQL is checked first (statement.py): it could write to what it may read."""
+    """Defines the views `executions`, `steps` and `waits` on a restricted connection.
+
+    The connection can open only the parts and the files in `work`, and its settings are locked. User SQL must still be
+    validated first (sql_validation.py), because it could write to the files that it may read.
+    """
 
     def __init__(
         self,
@@ -31,16 +34,19 @@ class AnalyticsViews:
         workflows: Sequence[tuple[str, str]] | None = None,
         is_ours: bool = False,
     ) -> None:
-        """`workflows`: (tenant, id) of all that are to be seen, where the parts have others too. `is_ours`: no SQL of a
-        user is run."""
+        """Create the views.
+
+        If the parts contain hidden workflows, `workflows` lists the visible (tenant, ID) pairs. `is_ours` means that no
+        user SQL will run.
+        """
         self.connection = connection
         self.work = work
-        """An empty folder, which is deleted afterwards. What is to be sent as a stream is written to `work / "out"`."""
+        """An empty folder that is deleted afterwards. A file written to `work / "out"` is streamed to the caller."""
         self.parts = parts
         self.now = now
-        """Cluster time."""
+        """The current cluster time."""
         self.is_whole = workflows is None
-        """The caller may read every row of `parts`."""
+        """Whether the caller may read every row of `parts`."""
         spill_into(connection, work)
         paths = [part.path(file.table) for part in parts for file in part.files]
         connection.execute(
@@ -50,12 +56,15 @@ class AnalyticsViews:
         for table in TABLES:
             rows = select_from_parts(table, parts if workflows is None or workflows else ())
             if workflows:
-                # OFFSET keeps a query's own conditions from seeing a row before this one does: they could tell of it
+                # OFFSET makes this filter run before the query's own conditions, which could otherwise leak hidden
+                # rows.
                 rows = f"SELECT * FROM ({rows}) WHERE {_workflow_filter(workflows)} {'' if is_ours else 'OFFSET 0'}"  # noqa: S608
             connection.execute(f"CREATE VIEW {table.name} AS {rows}")
 
     def rows(self, sql: str, *values: Any) -> list[tuple[Any, ...]]:
-        """Of a statement of our own. A time is to be selected as a number, by `epoch`, and given by `to_timestamp`."""
+        """Run an internal SQL statement and return its rows. Select times with `epoch`, and pass them with
+        `to_timestamp`.
+        """
         return self.connection.execute(sql, list(values)).fetchall()
 
 

@@ -1,1 +1,4 @@
-"""A record of the history becomes rows. Pure: `timeline.py` reads the journal, `rows.py` writes it down."""
+"""Pure functions that convert history records into table rows.
+
+Start with `timeline.py`, which interprets the journal. `rows.py` builds the rows from it.
+"""

@@ -1,8 +1,8 @@
-"""The business figures that a workflow names, evaluated from the record of an execution.
+"""Evaluates a workflow's facts (its declared business values) from an execution record.
 
-Every voter must find the same, whenever it looks: there is no clock, no key and no payload here. What a fact reads is
-known before it is evaluated, input by input and step by step. If any of that is sealed or stored apart, it is not
-evaluated at all: `??` and `? :` would tell of it.
+Every voter must get the same result at any time, so evaluation uses no clock, key or externally stored payload. The
+inputs and steps that a fact reads are known in advance. If any of them is encrypted or stored externally, the fact is
+not evaluated at all, because `??` and `? :` could leak information about the value.
 """
 
 from __future__ import annotations
@@ -39,15 +39,15 @@ from node.values.references import (
 )
 
 fact_work_max: Final = 50_000
-"""`Scope.work_left` of one fact: a value that is kept in the record has 32,000 elements at most."""
+"""The evaluation budget (`ExpressionScope.work_left`) of one fact. An inline value has at most 32,000 elements."""
 _ELLIPSIS: Final = "…"
-_DECODED_WHOLE_BYTES_MAX: Final = 1024  # up to here that is faster than finding the fields
-_ENCRYPTION_OVERHEAD_BYTES_MAX: Final = 1024  # by which sealing makes a value bigger
+_DECODED_WHOLE_BYTES_MAX: Final = 1024  # Up to this size, decoding everything is faster than locating fields.
+_ENCRYPTION_OVERHEAD_BYTES_MAX: Final = 1024
 _UNREADABLE: Final = (ValueError, TypeError, ArithmeticError, RecursionError, codec.CodecError)
 
 
 class EvaluatedFacts(NamedTuple):
-    """`sealed`: names of those that would have told of a sealed value, and are left out."""
+    """The facts of one execution. `encrypted` names those that are omitted because they read an encrypted value."""
 
     texts: dict[str, str]
     figures: dict[str, float]
@@ -55,7 +55,7 @@ class EvaluatedFacts(NamedTuple):
 
 
 def fact_reader(payload: bytes, plan: ControlPlan) -> Callable[[Execution], EvaluatedFacts] | None:
-    """For the executions of one definition; None: it names no facts. Neither raises."""
+    """Return a function that evaluates a definition's facts, or None if it has none. Neither function raises."""
     if plan.level < 2:
         return None
     try:
@@ -73,7 +73,7 @@ _decode_payload: Final = msgspec.json.Decoder(_Payload).decode
 
 
 class _NoValue(Enum):
-    """In the place of a value."""
+    """A placeholder that says why a value is unavailable."""
 
     ABSENT = 1
     UNREADABLE = 2
@@ -118,7 +118,7 @@ class _FactReader:
         return EvaluatedFacts(texts, figures, tuple(encrypted))
 
     def _inputs_of(self, x: Execution) -> dict[str, Value] | _NoValue:
-        """At least those that are read."""
+        """Return the execution's inputs, including at least those that the facts read."""
         context, needed = x.context, self._inputs
         if context is None or (needed is not None and not needed):
             return {}
@@ -139,7 +139,7 @@ class _FactReader:
 
 
 def _reads_classified_input(fact: FactDefinition, plan: ControlPlan) -> bool:
-    """Also where it was not given."""
+    """Return whether the fact reads a classified input, even one that was not supplied."""
     classified = plan.marks.inputs if plan.marks is not None else {}
     if fact.inputs is None:
         return bool(classified)
@@ -147,7 +147,9 @@ def _reads_classified_input(fact: FactDefinition, plan: ControlPlan) -> bool:
 
 
 def _is_tenant_encrypted(x: Execution) -> bool:
-    """Then every value is, and so one of each kind tells."""
+    """Return whether tenant-wide encryption applies. It covers every value, so the context and one output
+    are enough.
+    """
     for value in (x.context, next(iter(x.outputs.values()), None)):
         bodies = _encrypted_bodies(value) if value is not None and ENCRYPTED_MARKER in value else ()
         if bodies and not all(body.startswith(CLASSIFIED_VALUE_MARKER, 1) for body in bodies):
@@ -156,7 +158,7 @@ def _is_tenant_encrypted(x: Execution) -> bool:
 
 
 def _encrypted_bodies(value: bytes) -> list[bytes]:
-    """What the sealed values in it hold; a text that looks like one is none."""
+    """Return the bodies of the encrypted values inside a value. Strings that only look encrypted are ignored."""
     bodies: list[bytes] = []
 
     def collect(body: bytes) -> bytes:
@@ -171,14 +173,14 @@ def _encrypted_bodies(value: bytes) -> list[bytes]:
 
 
 def _decode_value(x: Execution, encoded: bytes | None) -> Value:
-    """Or a `_No`."""
+    """Return the decoded value, or a `_NoValue` if it is unavailable."""
     if encoded is None:
         return _NoValue.ABSENT
     if ENCRYPTED_TEXT_MARKER_BYTES in encoded or (ENCRYPTED_MARKER in encoded and _encrypted_bodies(encoded)):
         return _NoValue.ENCRYPTED
     try:
         if REFERENCE_MARKER in encoded and (references := find_references(encoded)):
-            # Only one that sealing has pushed out of the record can have given a fact before.
+            # An external value can have produced a fact earlier only if encryption pushed it over the inline limit.
             was_inline = any(
                 each.size <= VALUE_INLINE_MAX + _ENCRYPTION_OVERHEAD_BYTES_MAX for each in references
             )
@@ -208,7 +210,7 @@ def _input_values(inputs: dict[str, Value] | _NoValue, names: frozenset[str] | N
 def _evaluate(
     fact: FactDefinition, scope: ExpressionScope, texts: dict[str, str], figures: dict[str, float]
 ) -> None:
-    """What fails, or gives no text, number, truth value or date, has no value."""
+    """Evaluate a fact into `texts` and `figures`. Skip it if it fails, or is not a string, number, boolean or date."""
     scope.work_left = scope.calls_left = fact_work_max
     try:
         value = fact.expression.run(scope)

@@ -1,4 +1,4 @@
-"""The rows of one execution, made of its record."""
+"""Builds the table rows of one execution from its history record."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ from node.language.messages import USAGE_AMOUNT_MAX, AttemptOccupancy, Usage
 from node.language.policies.resources import SLOTS
 
 CODE_CHARS_MAX: Final = 200
-"""Of an error's code, which a step may choose."""
+"""The longest stored error code. Steps can choose their own codes."""
 _NO_USAGE: Final = Usage()
 _RETRIED_STATUSES: Final = ("retried", "dead_letter")
 _StepTimings = list[tuple[str, int, int]]
-"""(step, start, duration) in microseconds within the task, in the order in which they ran."""
+"""A list of (step, start, duration) in run order. Times are microseconds within the task."""
 
 
 def add_rows(rows: RowBatch, x: Execution, layout: PlanLookup) -> ExecutionRow:
-    """Its rows behind those that are there; without facts."""
+    """Append an execution's rows to `rows`, without facts, and return its execution row."""
     timeline = JournalTimeline(layout)
     timeline.read(x.journal, x.created_at)
     execution_row = _execution_row(x, timeline)
@@ -159,11 +159,14 @@ def _add_span(
 
 
 def _set_occupancy(row: StepRow, occupied: tuple[AttemptOccupancy, ...], *, is_loop: bool) -> None:
-    """There are several where a task went to workers more than once: around a wait, around a loop's items, and with
-    the items of a loop that is summed up."""
+    """Record the resources that an attempt occupied.
+
+    There are several entries if the task went to workers more than once: before and after a wait, before and after a
+    loop's items, or with the items of a summarized loop.
+    """
     last = occupied[-1]
     row.node_class, row.lost = last.kind, last.is_lost and not is_loop
-    if len(occupied) == 1 and last.size is None:  # the usual case
+    if len(occupied) == 1 and last.size is None:  # The common case.
         row.occupied = {SLOTS: last.held_us / 1e6}
         return
     if last.size is not None and not is_loop:
@@ -177,7 +180,7 @@ def _set_occupancy(row: StepRow, occupied: tuple[AttemptOccupancy, ...], *, is_l
 
 
 def _step_timings(span: AttemptSpan, usage: Usage) -> _StepTimings:
-    """The last one is that which has failed, if any has."""
+    """Return the timings of a span's steps. If a step failed, it comes last."""
     end, ids = span.end, dict(span.steps)
     timings = timings_of(end) if end is not None else {}
     ran = [(ids[step], *times) for step, times in timings.items() if step in ids]
@@ -197,7 +200,7 @@ def _step_timings(span: AttemptSpan, usage: Usage) -> _StepTimings:
 
 
 def _apply_loop_time(span: AttemptSpan, step_rows: list[StepRow], own_s: float) -> float:
-    """The time that is not that of its items."""
+    """Fill in a loop's row, and return its time excluding that of its items."""
     loop = step_rows[0]
     loop.items = span.items
     item = span.last_item
@@ -214,10 +217,10 @@ def _apply_loop_time(span: AttemptSpan, step_rows: list[StepRow], own_s: float) 
 def _add_waits(
     rows: RowBatch, execution_row: ExecutionRow, span: AttemptSpan, step_rows: list[StepRow], ran_s: float
 ) -> float:
-    """How long those within the attempt were."""
+    """Append a span's wait rows, and return the seconds waited within the attempt, excluding retry delays."""
     within_s = 0.0
     for wait in sorted(span.waits or (), key=lambda wait: wait.since):
-        if not wait.until:  # before feature level 13 nothing says when a signal has come for it
+        if not wait.until:  # Before feature level 13, the arrival time of a signal is not recorded.
             is_stopped = span.status == "stopped"
             wait.until = max(wait.since, span.ended_at - (0.0 if is_stopped else ran_s))
         row = step_rows[0] if wait.name is not None or wait.what == "timer" else step_rows[-1]
@@ -235,8 +238,11 @@ def _add_waits(
 
 
 def _assign_queue_time(step_rows: list[StepRow], own_s: float) -> None:
-    """What they have not run of this time they have waited for a worker. A runner measures with another clock than the
-    cluster, and a task may have run before the entry that it belongs to: more than there is counts for as much."""
+    """Count the part of `own_s` in which the steps did not run as waiting for a worker.
+
+    If their run times exceed `own_s`, scale them down to fit. This can happen because the runner's clock differs from
+    the cluster's, or because a task ran before its journal entry.
+    """
     ran_s = sum([row.ran_s for row in step_rows])
     if ran_s <= own_s:
         step_rows[-1].queued_s = round(own_s - ran_s, 6)

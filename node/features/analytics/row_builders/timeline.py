@@ -1,8 +1,8 @@
-"""What a journal says of time: each attempt with its waits, and which of them the execution has waited for.
+"""Reconstructs an execution's attempts, waits and critical path from its journal.
 
-`apply` opens a step in the moment in which the last thing that it needs has ended, and writes both down in that order.
-So what stands before a step in the journal is what it has waited for, and following that from the end gives the
-critical path: no clocks are compared, and parallel steps do not count twice.
+`apply` schedules a step as soon as its last dependency ends, and journals the two events in that order. The entry
+before a step is therefore the one that it waited for. Following these links back from the end gives the critical path,
+without comparing clocks or counting parallel steps twice.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from node.language.messages import ControlPlan
 
 LIMIT_WAITS: Final = frozenset({"slot", "rate", "breaker", "gate"})
 RETRY_WAITS: Final = frozenset({"backoff", "dead_letter", "retry"})
-"""All other waits are for something outside."""
+"""The waits that count as retry time. A wait that is in neither set is for an external event."""
 
 _STATUS: Final = {
     EntryKind.DONE: "completed",
@@ -41,7 +41,7 @@ SpanKey = tuple[int | str, tuple[int, ...]]
 
 
 class PlanLookup:
-    """What is looked up in a plan, by segment; made once for all its executions."""
+    """Per-segment lookup tables for a plan, built once for all its executions."""
 
     def __init__(self, plan: ControlPlan) -> None:
         segments = plan.segments
@@ -50,11 +50,11 @@ class PlanLookup:
         self.queues = [(each.policy and each.policy.queue) or "default" for each in segments]
         self.enclosing_loop = {each.index: loops[each.scope] for each in segments if each.scope in loops}
         self.types = dict(zip(plan.step_ids, plan.step_types, strict=True))
-        """By the id of a step."""
+        """The step types by step ID."""
 
 
 class WaitInterval(Struct, gc=False):
-    """`until` is 0 while its end is not known."""
+    """One period of waiting. `until` is 0 while the end is unknown."""
 
     what: str
     since: float
@@ -63,27 +63,27 @@ class WaitInterval(Struct, gc=False):
 
 
 class AttemptSpan(Struct):
-    """One attempt of the steps that go to a worker together."""
+    """One attempt of a group of steps that are sent to a worker together."""
 
-    ready: JournalEntry  # or whatever has first told of it
+    ready: JournalEntry  # The first journal entry that mentions the attempt.
     ready_at: float
     steps: Steps
-    place: int  # in the journal
-    before: AttemptSpan | None  # what it has waited for
-    end: JournalEntry | None = None  # None: it was open when all ended, or was given a result
+    place: int  # The index in the journal.
+    before: AttemptSpan | None  # The span that this one waited for.
+    # None if it was still open when the execution ended, or its result was supplied.
+    end: JournalEntry | None = None
     end_place: int = 0
     ended_at: float = 0.0
     status: str = "stopped"
     waits: list[WaitInterval] | None = None
-    items: int | None = None  # of a loop
+    items: int | None = None  # The item count, for a loop.
     spawned_at: float = 0.0
     last_item: AttemptSpan | None = None
-    is_summed: bool = False  # its items have left no entries, or not all of them
-    is_stray: bool = False  # of such an item: when it became ready is not known
+    is_summed: bool = False  # Some or all of the loop's items have no journal entries.
+    is_stray: bool = False  # An item of a summarized loop, whose ready time is unknown.
     is_critical: bool = False
 
     def add_wait(self, wait: WaitInterval) -> None:
-        """One more."""
         if self.waits is None:
             self.waits = [wait]
         else:
@@ -91,24 +91,30 @@ class AttemptSpan(Struct):
 
 
 class JournalTimeline:
-    """Of one journal. `spans` are in the order in which they became ready; `waits` are those of the whole execution."""
+    """The timeline of one journal.
+
+    `spans` are in the order in which they became ready. `waits` are the periods in which the whole execution waited.
+    """
 
     __slots__ = ("_failed", "_idle_since", "_last", "_layout", "_loops", "_open", "retries", "spans", "waits")
 
     def __init__(self, layout: PlanLookup) -> None:
         self._layout = layout
         self._open: dict[SpanKey, AttemptSpan] = {}
-        self._failed: dict[SpanKey, AttemptSpan] = {}  # and it is not known yet how they go on
-        self._loops: dict[SpanKey, AttemptSpan] = {}  # that have spawned their items
+        self._failed: dict[SpanKey, AttemptSpan] = {}  # Failed attempts whose follow-up is not known yet.
+        self._loops: dict[SpanKey, AttemptSpan] = {}  # Loops that have spawned their items.
         self._last: AttemptSpan | None = None
-        self._idle_since = 0.0  # nothing has been scheduled since then
+        self._idle_since = 0.0  # Nothing has been scheduled since this time.
         self.spans: list[AttemptSpan] = []
         self.waits: list[WaitInterval] = []
         self.retries = -1
 
     def read(self, entries: Sequence[JournalEntry], accepted_at: float) -> None:
-        """What a fork has of its origin does not count: that is older than itself, or, if both are of one moment, has
-        ended before anything was scheduled."""
+        """Build the timeline from journal entries.
+
+        Entries that a fork inherited are skipped. They are older than the fork, or have the same timestamp and end an
+        attempt before anything was scheduled.
+        """
         self._idle_since = accepted_at
         for position, entry in enumerate(entries):
             if entry.at < accepted_at or (
@@ -142,7 +148,7 @@ class JournalTimeline:
             self._add_execution_wait(entry.at)
         if self._failed and key in self._failed:
             before = self._end_retry_wait(key, entry.at)
-        if key in self._open:  # it was left without a word: by a migration, or with its loop
+        if key in self._open:  # A migration or its loop abandoned it without a journal entry.
             self._close(key, entry.at, position)
         self._open[key] = self._span(entry, position, entry.at, before)
 
@@ -162,7 +168,7 @@ class JournalTimeline:
         span = self._open.pop(key, None)
         if span is None:
             if key in self._failed and not self._failed[key].is_stray and entry.usage is None:
-                self._set_last(self._end_retry_wait(key, entry.at), entry)  # no further attempt has begun
+                self._set_last(self._end_retry_wait(key, entry.at), entry)  # No further attempt started.
                 return
             due = self._failed[key].end if key in self._failed else None
             ready_at = min(due.number, entry.at) if due and due.kind == EntryKind.ATTEMPT_FAILED else 0.0
@@ -179,7 +185,8 @@ class JournalTimeline:
         if not span.is_stray:
             self._set_last(span, entry)
         if entry.kind == EntryKind.ATTEMPT_FAILED and not entry.number and not span.is_stray:
-            self._open[key] = self._span(entry, position, entry.at, span)  # lost, and ready again at once
+            # A lost attempt is ready again immediately.
+            self._open[key] = self._span(entry, position, entry.at, span)
         elif span.status in _WAIT_BY_STATUS:
             self._failed[key] = span
 
@@ -192,13 +199,13 @@ class JournalTimeline:
             and has_failed
             and _resumed_at(last) == entry.at
         ):
-            return  # it is stopped because that has failed
+            return  # This span was stopped because the last one failed.
         self._last = span
         while loop := self._enclosing_loop(span):
             loop.last_item = span
             if not loop.ended_at:
                 break
-            self._last = span = loop  # it was stopped before its items
+            self._last = span = loop  # The loop was stopped before its items.
 
     def _enclosing_loop(self, span: AttemptSpan) -> AttemptSpan | None:
         segment, path = span.ready.segment, span.ready.path
@@ -271,7 +278,7 @@ class JournalTimeline:
         span = self._last
         while span is not None:
             if not span.is_critical and span.last_item is not None:
-                span.is_critical, span = True, span.last_item  # its first item leads back to it
+                span.is_critical, span = True, span.last_item  # The loop's first item leads back to the loop.
             else:
                 span.is_critical, span = True, span.before
 

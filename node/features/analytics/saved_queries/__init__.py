@@ -1,1 +1,1 @@
-"""Queries and dashboards that a tenant keeps."""
+"""A tenant's saved queries and dashboards. Start with `state.py`."""

@@ -1,4 +1,4 @@
-"""SQL is checked before it is kept."""
+"""The analytics query that validates SQL before it is saved."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _ERROR_CHARS_MAX: Final = 2000
 
 
 class CheckQueries(AnalyticsQuery[list[str]], frozen=True):
-    """What is wrong with each; "": nothing. They are bound to tables without rows, and not run."""
+    """Returns the error of each statement, or "" if it is valid. Statements are bound to empty tables, not run."""
 
     needs_tables = False
     s_max = 10.0

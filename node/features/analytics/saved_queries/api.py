@@ -1,5 +1,8 @@
-"""/v1/analytics/queries and /v1/analytics/dashboards. Nothing here runs a query: clients send its text to
-`POST /v1/analytics/sql`, and so with their own rights."""
+"""Routes for /v1/analytics/queries and /v1/analytics/dashboards.
+
+These routes never run a query. Clients send its text to `POST /v1/analytics/sql`, so it runs with their own
+permissions.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,7 @@ __all__ = [
 R = TypeVar("R")
 
 panels_max: Final = 24
-"""Below `queries_waiting_max`: a dashboard asks for all of them at once."""
+"""The most panels in a dashboard. It must stay below `queries_waiting_max`, because all panels load at once."""
 _NAME: Final = r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}"
 _READ_PROBLEMS: Final = (400, 404, 409, 503)
 _DELETE_PROBLEMS: Final = (400, 404, 409, 429, 503, 507)
@@ -62,14 +65,14 @@ PanelDisplay = Literal["table", "bars", "lines", "number"]
 
 
 class SavedQueryBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/analytics/queries/{name}`: one SELECT, and what it is for."""
+    """The request body of `PUT /v1/analytics/queries/{name}`: one SELECT statement and its description."""
 
     sql: Sql
     about: Annotated[str, Meta(max_length=2000)] = ""
 
 
 class PanelBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A part of a dashboard: the name of a saved `query`, or its own `sql`."""
+    """A dashboard panel. It has either the name of a saved `query` or its own `sql`."""
 
     title: Title
     query: Annotated[str, Meta(pattern=rf"^{_NAME}$(?!\n)")] | None = None
@@ -78,7 +81,7 @@ class PanelBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class DashboardBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/analytics/dashboards/{name}`. Without a `title` it is called by its name."""
+    """The request body of `PUT /v1/analytics/dashboards/{name}`. `title` defaults to the dashboard's name."""
 
     panels: Annotated[list[PanelBody], Meta(max_length=panels_max)]
     title: Title = ""
@@ -93,7 +96,7 @@ class DashboardBody(Struct, frozen=True, forbid_unknown_fields=True):
     problems=(400, 409, 503),
 )
 async def list_saved_queries(call: Call) -> AnyReply:
-    """The saved queries of the tenant, by their names."""
+    """List the tenant's saved queries by name."""
     after, limit = _page_of(call)
     found = await call.call_leader(queries.ListSavedQueries(call.caller.tenant, after, limit + 1))
     return _page(found, limit, _query_object)
@@ -107,7 +110,7 @@ async def list_saved_queries(call: Call) -> AnyReply:
     problems=_READ_PROBLEMS,
 )
 async def get_saved_query(call: Call) -> AnyReply:
-    """One saved query; `POST /v1/analytics/sql` runs its text."""
+    """Get a saved query. To run it, send its text to `POST /v1/analytics/sql`."""
     tenant, name = _key(call)
     return Reply(as_json(_query_object(name, await call.call_leader(queries.GetSavedQuery(tenant, name)))))
 
@@ -128,7 +131,7 @@ async def _query_before(call: Call) -> object:
     before=_query_before,
 )
 async def put_saved_query(call: Call) -> AnyReply:
-    """Keep a query under a name. It is checked, and not run."""
+    """Save a query under a name. The SQL is validated but not run."""
     body = await call.read(SavedQueryBody)
     (tenant, name), sql = _key(call), body.sql.removeprefix("\ufeff")
     await _validate_sql(call, {"sql": sql})
@@ -146,7 +149,7 @@ async def put_saved_query(call: Call) -> AnyReply:
     before=_query_before,
 )
 async def delete_saved_query(call: Call) -> AnyReply:
-    """Forget a query that no dashboard shows."""
+    """Delete a saved query that no dashboard uses."""
     await call.call_leader(queries.DeleteSavedQueryMutation(*_key(call)))
     return Reply(b"", status=204, content_type="")
 
@@ -160,7 +163,7 @@ async def delete_saved_query(call: Call) -> AnyReply:
     problems=(400, 409, 503),
 )
 async def list_dashboards(call: Call) -> AnyReply:
-    """The dashboards of the tenant, by their names."""
+    """List the tenant's dashboards by name."""
     after, limit = _page_of(call)
     found = await call.call_leader(queries.ListDashboards(call.caller.tenant, after, limit + 1))
     return _page(found, limit, _dashboard_object)
@@ -174,7 +177,7 @@ async def list_dashboards(call: Call) -> AnyReply:
     problems=_READ_PROBLEMS,
 )
 async def get_dashboard(call: Call) -> AnyReply:
-    """One dashboard, with its panels."""
+    """Get a dashboard with its panels."""
     tenant, name = _key(call)
     return Reply(as_json(_dashboard_object(name, await call.call_leader(queries.GetDashboard(tenant, name)))))
 
@@ -199,7 +202,7 @@ async def _dashboard_before(call: Call) -> object:
     before=_dashboard_before,
 )
 async def put_dashboard(call: Call) -> AnyReply:
-    """Keep a dashboard of up to 24 panels. Their SQL is checked, and not run."""
+    """Save a dashboard with up to 24 panels. Their SQL is validated but not run."""
     body = await call.read(DashboardBody)
     tenant, name = _key(call)
     for index, each in enumerate(body.panels):
@@ -227,7 +230,7 @@ async def put_dashboard(call: Call) -> AnyReply:
     before=_dashboard_before,
 )
 async def delete_dashboard(call: Call) -> AnyReply:
-    """Forget a dashboard. The saved queries that it shows stay."""
+    """Delete a dashboard. The saved queries that it uses are not deleted."""
     await call.call_leader(queries.DeleteDashboardMutation(*_key(call)))
     return Reply(b"", status=204, content_type="")
 
@@ -255,7 +258,7 @@ def _page(found: list[tuple[str, R]], limit: int, render: Callable[[str, R], dic
 
 
 async def _validate_sql(call: Call, queries: dict[str, str]) -> None:
-    """By where each stands in the body. Raises RequestInvalid with all that are wrong."""
+    """Validate SQL statements, keyed by their path in the request body. Raises RequestInvalid with all errors."""
     if not queries:
         return
     async with tables_of(call).run_without_tables(

@@ -1,4 +1,4 @@
-"""What queries, dashboards and goals share: rows under a tenant and a name."""
+"""Rows keyed by tenant and name, used for saved queries, dashboards and SLOs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ R = TypeVar("R")
 
 
 class TenantNamedRows(Rows[K, R]):
-    """With the names of each tenant."""
+    """Rows with an index of each tenant's names."""
 
     __slots__ = ("_names",)
 
@@ -32,20 +32,20 @@ class TenantNamedRows(Rows[K, R]):
             del self._names[key[0]]
 
     def load(self, rows: Iterable[tuple[K, R]]) -> None:
-        """See Rows."""
+        """Load and index stored rows, without recording them as changed."""
         for key, row in rows:
             self[key] = row
         self.changed = {}
 
     def names(self, tenant: str) -> list[str]:
-        """In their order."""
+        """Return the tenant's names in sorted order."""
         return sorted(self._names.get(tenant, ()))
 
     def tenants(self) -> Collection[str]:
-        """Those that have a row."""
+        """Return the tenants that have at least one row."""
         return self._names.keys()
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that the index matches the rows."""
         assert all(self._names.values())
         assert {(tenant, name) for tenant, names in self._names.items() for name in names} == set(self)

@@ -1,4 +1,4 @@
-"""What the leader is asked about saved queries and dashboards."""
+"""Leader queries and mutations for saved queries and dashboards."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _METHOD: Final = "engine.analytics"
 
 
 class GetSavedQuery(Query[SavedQuery], frozen=True, tag=11):
-    """Raises NotFound."""
+    """Gets a saved query. Raises NotFound."""
 
     method = _METHOD
     asked_by = "any node"
@@ -53,7 +53,7 @@ class GetSavedQuery(Query[SavedQuery], frozen=True, tag=11):
 
 
 class ListSavedQueries(Query[list[tuple[str, SavedQuery]]], frozen=True, tag=12):
-    """By name."""
+    """Lists a page of saved queries, sorted by name."""
 
     method = _METHOD
     asked_by = "any node"
@@ -66,7 +66,7 @@ class ListSavedQueries(Query[list[tuple[str, SavedQuery]]], frozen=True, tag=12)
 
 
 class GetDashboard(Query[SavedDashboard], frozen=True, tag=13):
-    """Raises NotFound."""
+    """Gets a dashboard. Raises NotFound."""
 
     method = _METHOD
     asked_by = "any node"
@@ -80,7 +80,7 @@ class GetDashboard(Query[SavedDashboard], frozen=True, tag=13):
 
 
 class ListDashboards(Query[list[tuple[str, SavedDashboard]]], frozen=True, tag=14):
-    """By name."""
+    """Lists a page of dashboards, sorted by name."""
 
     method = _METHOD
     asked_by = "any node"
@@ -93,7 +93,7 @@ class ListDashboards(Query[list[tuple[str, SavedDashboard]]], frozen=True, tag=1
 
 
 class PutSavedQueryMutation(Mutation[SavedQuery], frozen=True, tag=362):
-    """Raises Forbidden and Overloaded."""
+    """Saves a query. Raises Forbidden or Overloaded."""
 
     asked_by = "any node"
     is_remembered = False
@@ -115,7 +115,7 @@ class PutSavedQueryMutation(Mutation[SavedQuery], frozen=True, tag=362):
 
 
 class DeleteSavedQueryMutation(Mutation[None], frozen=True, tag=363):
-    """Raises NotFound, Conflict."""
+    """Deletes a saved query. Raises NotFound or Conflict."""
 
     asked_by = "any node"
     tenant: str
@@ -126,7 +126,7 @@ class DeleteSavedQueryMutation(Mutation[None], frozen=True, tag=363):
 
 
 class PutDashboardMutation(Mutation[SavedDashboard], frozen=True, tag=364):
-    """Raises NotFound, Overloaded."""
+    """Saves a dashboard. Raises NotFound or Overloaded."""
 
     asked_by = "any node"
     is_remembered = False
@@ -143,7 +143,7 @@ class PutDashboardMutation(Mutation[SavedDashboard], frozen=True, tag=364):
 
 
 class DeleteDashboardMutation(Mutation[None], frozen=True, tag=365):
-    """Raises NotFound."""
+    """Deletes a dashboard. Raises NotFound."""
 
     asked_by = "any node"
     tenant: str

@@ -1,5 +1,8 @@
-"""Saved queries and dashboards. Act when full: refuse. The bounds decide inside `apply`: another number is another
-rule."""
+"""The replicated state of saved queries and dashboards.
+
+A write that exceeds a limit is rejected. The limits are checked in `apply`, so changing one changes the rules of the
+state machine.
+"""
 
 from __future__ import annotations
 
@@ -24,15 +27,15 @@ __all__ = [
 ]
 
 saved_queries_max: Final = 200
-"""Of a tenant, as the next two."""
+"""The most saved queries of one tenant. The next two limits are also per tenant."""
 dashboards_max: Final = 50
 saved_bytes_max: Final = 2 * 1024 * 1024
-"""Of its queries, and again of its dashboards."""
+"""The size limit for a tenant's saved queries, and separately for its dashboards."""
 _NAMES_IN_ERROR_MAX: Final = 5
 
 
 class SavedQuery(Struct, array_like=True, frozen=True, gc=False):
-    """It belongs to a tenant. Whoever runs it sees their own rows; a step those of all workflows."""
+    """A tenant's saved query. A user who runs it sees the rows that they may read. A step sees all workflows."""
 
     sql: str
     about: str
@@ -42,12 +45,12 @@ class SavedQuery(Struct, array_like=True, frozen=True, gc=False):
 
     @property
     def size(self) -> int:
-        """In bytes."""
+        """The size in bytes."""
         return _size(self.sql, self.about)
 
 
 class DashboardPanel(Struct, array_like=True, frozen=True, gc=False):
-    """It has the name of a saved `query`, or its own `sql`."""
+    """A panel, with either the name of a saved `query` or its own `sql`."""
 
     title: str
     query: str
@@ -56,7 +59,7 @@ class DashboardPanel(Struct, array_like=True, frozen=True, gc=False):
 
 
 class SavedDashboard(Struct, array_like=True, frozen=True):
-    """It belongs to a tenant, and the queries that its panels name are there."""
+    """A tenant's dashboard. Every saved query that its panels name exists."""
 
     title: str
     panels: tuple[DashboardPanel, ...]
@@ -66,7 +69,7 @@ class SavedDashboard(Struct, array_like=True, frozen=True):
 
     @property
     def size(self) -> int:
-        """In bytes."""
+        """The size in bytes."""
         return _size(self.title) + sum(_size(each.title, each.query, each.sql) for each in self.panels)
 
 
@@ -84,7 +87,7 @@ DASHBOARDS: Final = Table(
 
 
 class PutSavedQuery(Command, frozen=True, tag=362):
-    """Keep a query. The same again changes nothing."""
+    """Saves a query. Repeating the command changes nothing."""
 
     feature_level = ANALYTICS_LEVEL
     tenant: str
@@ -108,7 +111,7 @@ class PutSavedQuery(Command, frozen=True, tag=362):
 
 
 class DeleteSavedQuery(Command, frozen=True, tag=363):
-    """Forget one that no dashboard shows."""
+    """Deletes a saved query, unless a dashboard uses it."""
 
     feature_level = ANALYTICS_LEVEL
     tenant: str
@@ -137,7 +140,7 @@ class DeleteSavedQuery(Command, frozen=True, tag=363):
 
 
 class PutDashboard(Command, frozen=True, tag=364):
-    """Keep a dashboard. The same again changes nothing."""
+    """Saves a dashboard. Repeating the command changes nothing."""
 
     feature_level = ANALYTICS_LEVEL
     tenant: str
@@ -166,7 +169,7 @@ class PutDashboard(Command, frozen=True, tag=364):
 
 
 class DeleteDashboard(Command, frozen=True, tag=365):
-    """Forget one. Its queries stay."""
+    """Deletes a dashboard, but not its saved queries."""
 
     feature_level = ANALYTICS_LEVEL
     tenant: str
@@ -181,12 +184,10 @@ class DeleteDashboard(Command, frozen=True, tag=365):
 
 
 def query_not_found_message(name: str) -> str:
-    """What is said of one that is not there."""
     return f"there is no saved query {name!r}; `GET /v1/analytics/queries` lists them"
 
 
 def dashboard_not_found_message(name: str) -> str:
-    """The same."""
     return f"there is no dashboard {name!r}; `GET /v1/analytics/dashboards` lists them"
 
 

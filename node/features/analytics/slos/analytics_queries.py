@@ -1,4 +1,4 @@
-"""How many executions have met their goals, of those that have ended."""
+"""The analytics query that counts the ended executions that met or missed their SLOs."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class SloCountRequest(Struct, array_like=True, frozen=True):
-    """Counts of a workflow, from each of these moments on. `within_s` 0: none is too late."""
+    """Requests a workflow's counts from each time in `since`. A `within_s` of 0 means no time limit."""
 
     tenant: str
     workflow: str
@@ -24,7 +24,7 @@ class SloCountRequest(Struct, array_like=True, frozen=True):
 
 
 class SloCountResult(Struct, array_like=True, frozen=True):
-    """One count for each moment, and when the last was met and the last missed; 0: none."""
+    """One count for each requested start time, and the times of the last success and last miss (0 if none)."""
 
     counts: tuple[SloCount, ...]
     met_at: float = 0.0
@@ -45,8 +45,10 @@ _OUTCOMES: Final = ("completed", "failed", "slow")
 
 
 class CountSloOutcomes(AnalyticsQuery[list[SloCountResult]], frozen=True, tag="CountGoals"):
-    """In one pass; all are wanted for equally many moments. Who was live at `applied` and too late at `now` is left
-    out: the asker has counted these."""
+    """Counts the outcomes of several SLOs in one pass. All requests must have the same number of start times.
+
+    Executions that were running at `applied` and overdue at `now` are excluded, because the caller has counted them.
+    """
 
     wanted: list[SloCountRequest]
     applied: float
@@ -69,7 +71,7 @@ class CountSloOutcomes(AnalyticsQuery[list[SloCountResult]], frozen=True, tag="C
             for index, each in enumerate(self.wanted)
             for value in (index, each.tenant, each.workflow, each.within_s, *each.since)
         ]
-        applied = self.applied + 1e-6  # rows have whole microseconds
+        applied = self.applied + 1e-6  # Rows store integer microseconds.
         found = tables.rows(
             "WITH g(place, tenant, workflow, within_s, "
             f"{since_columns}) AS (VALUES {', '.join([row] * len(self.wanted))}) "  # noqa: S608

@@ -1,4 +1,4 @@
-"""/v1/analytics/goals: each with how it stands, counted when it is asked for."""
+"""Routes for SLOs under /v1/analytics/goals. Each SLO's status is computed on request."""
 
 from __future__ import annotations
 
@@ -62,15 +62,18 @@ __all__ = ["delete_slo", "get_slo", "list_slos", "put_slo"]
 over_s_min: Final = 3600
 over_s_max: Final = 366 * DAY_S
 share_max: Final = 0.999999
-_NAME: Final = r"[A-Za-z0-9._~:-]{1,200}"  # as the id of a workflow
+_NAME: Final = r"[A-Za-z0-9._~:-]{1,200}"  # The same format as a workflow ID.
 _REPLICA_LAG_S_MAX: Final = 1.0
-"""A replica that is further behind would take executions for late that have ended."""
+"""The most that a replica may lag. Beyond that, it would count ended executions as overdue."""
 
 
 class GoalBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/analytics/goals/{name}`: `share` (0.99) of the executions of `workflow`, in the last `over_s`, complete
-    within `within_s`; without that, at all. `workflow` is the goal's name unless it is given. `notify`: a workflow that
-    is started once for each breach; it may say a version or a label, as `tell@3`."""
+    """The request body of `PUT /v1/analytics/goals/{name}`.
+
+    Over the last `over_s` seconds, `share` (such as 0.99) of the executions of `workflow` must complete within
+    `within_s` seconds. Without `within_s`, they only have to complete. `workflow` defaults to the SLO's name. `notify`
+    names a workflow that is started once for each breach, optionally with a version or label, such as `alert@3`.
+    """
 
     share: float
     workflow: WorkflowId | None = None
@@ -95,7 +98,7 @@ class GoalBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource="Some",
 )
 async def list_slos(call: Call) -> AnyReply:
-    """The goals by their names, each with its budget and how fast that burns."""
+    """List SLOs by name, with their error budgets and burn rates."""
     values = call.query()
     limit, owner = values.integer("limit", 100), tenant_scope_of(call, all_tenants=values.flag("all_tenants"))
     tenant, _, name = values.get("cursor", "")[:500].rpartition("/")
@@ -117,7 +120,7 @@ async def list_slos(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_slo(call: Call) -> AnyReply:
-    """One goal, with its budget, how fast that burns, and its last breach."""
+    """Get an SLO with its error budget, burn rates and most recent breach."""
     return await _reply(call, await call.call_leader(GetSlo(*_key(call))))
 
 
@@ -138,7 +141,7 @@ async def _previous_slo(call: Call) -> object:
     before=_previous_slo,
 )
 async def put_slo(call: Call) -> AnyReply:
-    """Set a goal for a registered workflow, or change it."""
+    """Create or update an SLO for a registered workflow."""
     body = await call.read(GoalBody)
     tenant, name = _key(call)
     if not 0.01 <= body.share <= share_max:
@@ -153,7 +156,7 @@ async def put_slo(call: Call) -> AnyReply:
     try:
         with acting_as(replace(call.caller, asks=call.caller.asks and str(Permission.READ))):
             return await _reply(call, found)
-    except ThaiyyalError:  # it is set all the same, and a GET says what is wrong with the tables
+    except ThaiyyalError:  # The SLO is already saved. A GET reports the problem with the tables.
         return Reply(as_json(_slo_object(*found.slos[0], None)))
 
 
@@ -168,7 +171,7 @@ async def put_slo(call: Call) -> AnyReply:
     before=_previous_slo,
 )
 async def delete_slo(call: Call) -> AnyReply:
-    """Forget a goal."""
+    """Delete an SLO."""
     await call.call_leader(DeleteSloMutation(*_key(call)))
     return Reply(b"", status=204, content_type="")
 

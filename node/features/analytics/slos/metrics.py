@@ -1,4 +1,4 @@
-"""Of goals, as each voter has seen them last; `watching.py` bounds the labels."""
+"""SLO metrics, as last evaluated by each voter. `monitor.py` limits the number of label values."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Each voter looks at the goals, says what it has found (state.py decides), and starts the workflow of a breach.
+"""Evaluates SLOs on each voter, reports the observations, and starts the notification workflow of a breach.
 
-Nothing is kept here that another voter would need: a breach that is decided and not told stands in the state, and
-whoever finds it there starts its workflow, all under one idempotency key.
+`state.py` decides what counts as a breach. The monitor holds nothing that another voter would need. A breach with a
+pending notification is in the replicated state, and any voter that finds it starts the workflow, under the same
+idempotency key.
 """
 
 from __future__ import annotations
@@ -41,23 +42,23 @@ log = logging.getLogger(__name__)
 
 EVALUATE_EVERY_S: Final = 15.0
 BUDGET_REFRESH_S: Final = 300.0
-"""So often the whole time of a goal is counted, which opens the files of weeks; the windows open those of a day."""
+"""How often an SLO's whole period is counted. That opens weeks of files, while the windows need only a day's."""
 BREACH_REFRESH_S: Final = 60.0
-"""So often a breach that goes on costs a command."""
+"""How often an ongoing breach is confirmed, which costs one command each time."""
 _IDLE_POLL_S: Final = 5.0
-"""So often, on the node's beat, it is seen whether there is a goal at all."""
+"""How often an idle monitor checks, on the node's shared timer, whether any SLO exists."""
 _LONGEST_WINDOW_S: Final = max(WINDOWS_S.values())
 
 
 class _Observation(NamedTuple):
-    """`whole_at`: when the whole time was counted."""
+    """An SLO's last evaluated status. `whole_at` is when its whole period was last counted."""
 
     status: SloStatus
     whole_at: float
 
 
 class SloMonitor:
-    """Made by `Analytics`, on every node. Owner of what this voter has seen last."""
+    """Evaluates SLOs and holds this voter's latest observations. `AnalyticsService` creates one on every node."""
 
     def __init__(self, tables: AnalyticsQueryRouter) -> None:
         self._tables = tables
@@ -66,7 +67,7 @@ class SloMonitor:
         self._problem = ""
 
     async def run(self) -> None:
-        """Until cancelled; or it has nothing to do on this node."""
+        """Evaluate SLOs until cancelled. Returns immediately on a node without tables."""
         node, coordinator = self._node, self._node.coordinator
         while coordinator is not None and not node.site.is_witness:
             if SLOS.of(coordinator.state) and node.node_id in node.voters() and not node.watch.is_standby():
@@ -77,7 +78,9 @@ class SloMonitor:
                 await until_beat(_IDLE_POLL_S)
 
     async def _evaluate_all(self, coordinator: Coordinator) -> None:
-        """What fails is tried again in the next one, and stands in no other tenant's way."""
+        """Evaluate the SLOs of all tenants. A failure is retried in the next round, and does not block
+        other tenants.
+        """
         observations: dict[TenantNameKey, _Observation] = {}
         problem = ""
         try:
@@ -99,7 +102,7 @@ class SloMonitor:
         self._observations, self._problem = observations, problem
 
     async def _complete_until(self) -> float:
-        """Up to when this voter has everything, in its replica and in its tables. Raises Unavailable."""
+        """Return the time up to which this voter's replica and tables are complete. Raises Unavailable."""
         freshness = (await self._tables.fetch_status(self._node.node_id)).freshness
         since = freshness.complete_until - _LONGEST_WINDOW_S
         # Other voters evaluate the SLOs meanwhile. A permanent gap must not silence all SLOs.
@@ -127,11 +130,11 @@ class SloMonitor:
             and slo.would_start_breach(as_of)
             for key, slo in slos
         ):
-            observations = await self._count(
-                coordinator, slos, as_of, {}
-            )  # a breach tells the budget as it is
+            # A new breach must report the current budget.
+            observations = await self._count(coordinator, slos, as_of, {})
         for key, _ in slos:
-            if (slo := SLOS.of(coordinator.state).get(key)) is not None:  # another voter may have been faster
+            # Another voter may have reported first.
+            if (slo := SLOS.of(coordinator.state).get(key)) is not None:
                 await self._report(key, slo, observations[key].status, as_of)
         return observations
 
@@ -142,7 +145,10 @@ class SloMonitor:
         as_of: float,
         known: dict[TenantNameKey, _Observation],
     ) -> dict[TenantNameKey, _Observation]:
-        """Of one tenant. `known`: of all of them, or of none; then the whole time is counted."""
+        """Count the outcomes for one tenant's SLOs.
+
+        `known` has an earlier observation for every SLO, or is empty. If it is empty, the whole period is counted too.
+        """
         tenant, whole_s = slos[0][0][0], 0.0 if known else math.inf
         requests = [build_count_request(tenant, slo.terms, as_of, whole_s=whole_s) for _, slo in slos]
         late = await count_overdue(coordinator.state, requests, as_of)
@@ -161,7 +167,7 @@ class SloMonitor:
         return observations
 
     async def _report(self, key: TenantNameKey, slo: Slo, status: SloStatus, as_of: float) -> None:
-        """Only what would change something."""
+        """Report an observation to the leader, but only if it would change the state."""
         about = {"tenant": key[0], "goal": key[1]}
         if status.is_quiet:
             if slo.would_end_breach(as_of) and await self._node.call_leader(
@@ -179,13 +185,19 @@ class SloMonitor:
                 await self._notify(key, decided)
 
     async def _notify_if_pending(self, key: TenantNameKey) -> None:
-        """By the leader's word: this replica may be of days ago, and the key of that start forgotten."""
+        """Send a breach notification if the leader confirms that it is still pending.
+
+        This replica may be days behind, and the idempotency key of the original start may have expired.
+        """
         with suppress(NotFound):
             [(_, slo)] = (await self._node.call_leader(GetSlo(*key))).slos
             await self._notify(key, slo)
 
     async def _notify(self, key: TenantNameKey, slo: Slo) -> None:
-        """Raises what tells nothing about the start: then it is sent again."""
+        """Start the notification workflow and record the outcome.
+
+        Errors that leave the outcome unknown are raised, so that the start is retried.
+        """
         if (breach := slo.unnotified_breach) is None:
             return
         execution_id, problem = await start_notification(
@@ -197,7 +209,9 @@ class SloMonitor:
             )
 
     def metric_values(self) -> dict[str, Any]:
-        """For the metrics. Of too many goals those that burn, then those with the least budget."""
+        """Return the SLO metrics. If there are too many SLOs, burning ones come first, then those with the least
+        budget.
+        """
         coordinator = self._node.coordinator
         if coordinator is None or not (slos := SLOS.of(coordinator.state)):
             return {}
@@ -218,7 +232,7 @@ class SloMonitor:
 
 
 def build_notification_request(key: TenantNameKey, notify: str, breach: SloBreach) -> StartRequest:
-    """The start for a breach: whoever sends it, and however often, it makes one execution."""
+    """Return the start request for a breach. It creates one execution, however many times any voter sends it."""
     tenant, name = key
     inputs = build_breach_inputs(name, breach.since, breach.standing)
     return notification_request(

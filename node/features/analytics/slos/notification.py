@@ -1,4 +1,4 @@
-"""What the workflow gets that is started for a breach."""
+"""Builds the inputs of the workflow that is started when an SLO is breached."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from node.features.analytics.slos.burn_rate import WINDOW_PAIRS, WINDOWS_S, SloC
 
 
 def build_breach_inputs(name: str, since: float, status: SloStatus) -> dict[str, Any]:
-    """Of nothing but the breach as it began: every voter that starts it has to give the same."""
+    """Return the inputs for a breach notification.
+
+    They depend only on the status at the start of the breach, because every voter must send identical inputs.
+    """
     terms, pair = status.terms, status.burning or WINDOW_PAIRS[0]
     recent, left = status.windows[pair.long], status.budget_left
     budget = f"{left:.0%} of its budget are left" if left > 0 else "its budget is spent"
@@ -33,10 +36,9 @@ def build_breach_inputs(name: str, since: float, status: SloStatus) -> dict[str,
 
 
 def sample_breach_inputs(name: str, terms: SloTerms) -> dict[str, Any]:
-    """Inputs as they may come, to see whether a workflow takes them."""
+    """Return example inputs, used to check that a workflow accepts them."""
     count = SloCount(met=4, failed=3)
     return build_breach_inputs(name, 0.0, SloStatus(terms, count, dict.fromkeys(WINDOWS_S, count)))
 
 
 BREACH_INPUT_NAMES: Final = frozenset(sample_breach_inputs("", SloTerms("", 0.0, 0.5, 1.0)))
-"""Their names."""

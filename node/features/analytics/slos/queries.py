@@ -1,4 +1,4 @@
-"""What the leader is asked about goals. A goal is there for whoever sees its workflow."""
+"""Leader queries and mutations for SLOs. An SLO is visible to anyone who can see its workflow."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ _METHOD: Final = "engine.analytics"
 
 
 class SloSnapshot(Struct, array_like=True, frozen=True):
-    """Goals at the cluster time `now`, when the last command was of `applied`."""
+    """A list of SLOs at the cluster time `now`. `applied` is the time of the last applied command."""
 
     slos: list[tuple[TenantNameKey, Slo]] = msgspec.field(name="goals")
     now: float
@@ -50,7 +50,7 @@ class SloSnapshot(Struct, array_like=True, frozen=True):
 
 
 class GetSlo(Query[SloSnapshot], frozen=True, tag=1):
-    """Raises NotFound."""
+    """Gets one SLO. Raises NotFound."""
 
     method = _METHOD
     asked_by = "any node"
@@ -60,13 +60,13 @@ class GetSlo(Query[SloSnapshot], frozen=True, tag=1):
     async def execute(self, leader: Coordinator) -> SloSnapshot:
         key = self.tenant, self.name
         slo = _get_visible_slo(leader, key)
-        with suppress(AgreementNeeded):  # of a change, which shows what it replaces
+        with suppress(AgreementNeeded):  # A change request reads the SLO to show what it replaces.
             leader.authorizer.check_workflow(slo.terms.workflow)
         return _snapshot(leader, [(key, slo)])
 
 
 class ListSlos(Query[SloSnapshot], frozen=True, tag=2):
-    """By tenant and name. `tenant` None: of all."""
+    """Lists SLOs by tenant and name. If `tenant` is None, all tenants are included."""
 
     method = _METHOD
     asked_by = "any node"
@@ -76,7 +76,7 @@ class ListSlos(Query[SloSnapshot], frozen=True, tag=2):
 
     async def execute(self, leader: Coordinator) -> SloSnapshot:
         rows, sees = SLOS.of(leader.state), leader.authorizer.cross_tenant_visibility_filter()
-        leader.authorizer.visibility_filter()  # raises for a login that is too old
+        leader.authorizer.visibility_filter()  # Raises if the login is too old.
         slos: list[tuple[TenantNameKey, Slo]] = []
         for tenant in sorted(rows.tenants()) if self.tenant is None else [self.tenant]:
             if tenant >= self.after[0] and len(slos) < self.limit:
@@ -88,7 +88,7 @@ class ListSlos(Query[SloSnapshot], frozen=True, tag=2):
 
 
 class CountOverdue(Query[OverdueCounts], frozen=True, tag=3):
-    """For goals that the caller was given. Any replica that is far enough may answer."""
+    """Counts overdue executions for SLOs that the caller has already read. Any up-to-date replica may respond."""
 
     method = _METHOD
     asked_by = "any node"
@@ -100,7 +100,7 @@ class CountOverdue(Query[OverdueCounts], frozen=True, tag=3):
 
 
 class PutSloMutation(Mutation[SloSnapshot], frozen=True, tag=357):
-    """Raises NotFound, Forbidden, RequestInvalid, Overloaded."""
+    """Creates or updates an SLO. Raises NotFound, Forbidden, RequestInvalid or Overloaded."""
 
     asked_by = "any node"
     tenant: str
@@ -114,11 +114,10 @@ class PutSloMutation(Mutation[SloSnapshot], frozen=True, tag=357):
         if key in SLOS.of(leader.state):
             workflows.append(_get_visible_slo(leader, key).terms.workflow)
         for workflow in workflows:
-            with suppress(AgreementNeeded):  # not before all is known to be there for them
+            with suppress(AgreementNeeded):  # Require approval only after checking access to every workflow.
                 leader.authorizer.check_workflow(workflow)
-        leader.authorizer.check_workflow(
-            self.terms.workflow, also=Permission.READ
-        )  # `notify` gets its figures
+        # `notify` receives its statistics.
+        leader.authorizer.check_workflow(self.terms.workflow, also=Permission.READ)
         for workflow in workflows:
             leader.authorizer.check_workflow(workflow)
         if notify_workflow:
@@ -137,7 +136,7 @@ class PutSloMutation(Mutation[SloSnapshot], frozen=True, tag=357):
 
 
 class DeleteSloMutation(Mutation[None], frozen=True, tag=358):
-    """Raises NotFound, Forbidden."""
+    """Deletes an SLO. Raises NotFound or Forbidden."""
 
     asked_by = "any node"
     tenant: str
@@ -151,7 +150,7 @@ class DeleteSloMutation(Mutation[None], frozen=True, tag=358):
 
 
 class RecordSloBurnMutation(Mutation[Slo | None], frozen=True, tag=359):
-    """See the command."""
+    """Proposes the `RecordSloBurn` command."""
 
     is_remembered = False
     tenant: str
@@ -168,7 +167,7 @@ class RecordSloBurnMutation(Mutation[Slo | None], frozen=True, tag=359):
 
 
 class RecordSloQuietMutation(Mutation[bool], frozen=True, tag=360):
-    """See the command."""
+    """Proposes the `RecordSloQuiet` command."""
 
     is_remembered = False
     tenant: str
@@ -183,7 +182,7 @@ class RecordSloQuietMutation(Mutation[bool], frozen=True, tag=360):
 
 
 class RecordSloNotificationMutation(Mutation[None], frozen=True, tag=361):
-    """See the command."""
+    """Proposes the `RecordSloNotification` command."""
 
     is_remembered = False
     tenant: str
@@ -199,9 +198,9 @@ class RecordSloNotificationMutation(Mutation[None], frozen=True, tag=361):
 
 
 def _get_visible_slo(leader: Coordinator, key: TenantNameKey) -> Slo:
-    """What is hidden is answered like what never was."""
+    """Return an SLO. Raises the same NotFound error whether it is missing or hidden from the caller."""
     slo = SLOS.of(leader.state).get(key)
-    leader.authorizer.visibility_filter()  # raises for a login that is too old
+    leader.authorizer.visibility_filter()  # Raises if the login is too old.
     if slo is None or not leader.authorizer.may_read(workflow_of(slo.terms.workflow)):
         raise NotFound(state.slo_not_found_message(key[1]))
     return slo

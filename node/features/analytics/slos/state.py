@@ -1,7 +1,11 @@
-"""Goals, and their breaches. Every voter looks by itself and says what it has found; what is a breach is decided here.
+"""The replicated state of SLOs and their breaches.
 
-Voters look at different moments, and their tables lag. So each says up to when it has seen everything (`as_of`), and
-only these times are compared: an old sight neither begins a breach again that has ended, nor ends one that goes on.
+Each voter evaluates the SLOs independently and reports its observations. The commands here decide when a breach starts
+and ends.
+
+Voters evaluate at different times, and their tables lag. So each reports the time up to which its data is complete
+(`as_of`), and only these times are compared. A stale observation can neither restart an ended breach nor end an ongoing
+one.
 """
 
 from __future__ import annotations
@@ -27,16 +31,23 @@ from thaiyyal.api.workflows.names import split_name
 __all__ = ["SLOS", "DeleteSlo", "PutSlo", "RecordSloBurn", "RecordSloNotification", "RecordSloQuiet"]
 
 goals_max: Final = 100
-"""Of a tenant; then they are refused. This and the next two decide inside `apply`: another number is another rule."""
+"""The most SLOs of one tenant. Further ones are rejected.
+
+This constant and the next two are used in `apply`, so changing one changes the rules of the state machine.
+"""
 QUIET_S: Final = 600.0
-"""A breach ends when no voter has seen it for so long."""
+"""A breach ends when no voter has observed it for this long."""
 STALE_OBSERVATION_S: Final = 60.0
-"""A sight that is more than this older than a goal begins no breach of it."""
+"""An observation that predates an SLO's last change by more than this does not start a breach."""
 
 
 class SloBreach(Struct, array_like=True, frozen=True):
-    """`id` is like no other's. `standing`: as it began. `seen_at`: the last sight that was not quiet, roughly.
-    `until`: the one that has ended it; 0: it goes on. `execution_id`, `problem`: of the start of `notify`."""
+    """One breach of an SLO, with a unique `id`.
+
+    `standing` is the status at its start. `seen_at` is the approximate time of the last observation that was not quiet.
+    `until` is the time of the observation that ended it, or 0 while it is ongoing. `execution_id` and `problem` are the
+    outcome of starting the `notify` workflow.
+    """
 
     id: str
     since: float
@@ -48,7 +59,10 @@ class SloBreach(Struct, array_like=True, frozen=True):
 
 
 class Slo(Struct, array_like=True, frozen=True):
-    """It belongs to a tenant. `notify`: a workflow, perhaps with a version or label; "": none. `breach`: the last."""
+    """A tenant's SLO, with its most recent breach.
+
+    `notify` names a workflow, optionally with a version or label. It is "" if there is none.
+    """
 
     terms: SloTerms
     notify: str
@@ -59,23 +73,23 @@ class Slo(Struct, array_like=True, frozen=True):
 
     @property
     def open_breach(self) -> SloBreach | None:
-        """The one that goes on."""
+        """The ongoing breach, if any."""
         return self.breach if self.breach is not None and not self.breach.until else None
 
     @property
     def unnotified_breach(self) -> SloBreach | None:
-        """The same, while `notify` has yet to be started for it."""
+        """The ongoing breach, if the `notify` workflow still has to be started for it."""
         breach = self.open_breach
         return breach if breach is not None and self.notify and not breach.execution_id else None
 
     def would_start_breach(self, as_of: float) -> bool:
-        """Would a burn that was seen then be a new breach?"""
+        """Return whether a burn observed at `as_of` would start a new breach."""
         if as_of < self.changed_at - STALE_OBSERVATION_S:
             return False
         return self.breach is None or 0 < self.breach.until < as_of
 
     def would_end_breach(self, as_of: float) -> bool:
-        """Would a quiet sight end its breach? Not before its start was at least tried."""
+        """Return whether a quiet observation would end the breach. Its notification must be attempted first."""
         breach, unnotified = self.open_breach, self.unnotified_breach
         if breach is None or (unnotified is not None and not unnotified.problem):
             return False
@@ -86,7 +100,10 @@ class _SloRows(TenantNamedRows[TenantNameKey, Slo]):
     __slots__ = ()
 
     def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
-        """See Rows. Without the goal's name: who sees the workflow that is told need not see the goal."""
+        """Yield the workflows that the tenant's SLOs notify.
+
+        The SLO's name is omitted, because a user who can see the notified workflow may not be allowed to see the SLO.
+        """
         for name in self.names(tenant):
             if notify := self[tenant, name].notify:
                 yield "`notify` of a goal", SubWorkflowCall("", *split_name(notify), BREACH_INPUT_NAMES)
@@ -96,7 +113,10 @@ SLOS: Final = Table("analytics_goals", "tenant TEXT, name TEXT, row BLOB", _SloR
 
 
 class PutSlo(Command, frozen=True, tag=357):
-    """Set a goal. The same again changes nothing; a breach goes on while it is of the same workflow."""
+    """Creates or updates an SLO.
+
+    Repeating the command changes nothing. A breach is preserved as long as the workflow stays the same.
+    """
 
     feature_level = ANALYTICS_LEVEL
     tenant: str
@@ -134,7 +154,7 @@ class PutSlo(Command, frozen=True, tag=357):
 
 
 class DeleteSlo(Command, frozen=True, tag=358):
-    """Forget it, and its breach."""
+    """Deletes an SLO and its breach."""
 
     feature_level = ANALYTICS_LEVEL
     tenant: str
@@ -149,8 +169,11 @@ class DeleteSlo(Command, frozen=True, tag=358):
 
 
 class RecordSloBurn(InternalCommand, frozen=True, tag=359):
-    """A voter has seen a goal that was not quiet. `id`: for the breach that may begin; "": it does not burn, and only
-    keeps one going. Answers the goal."""
+    """Records a voter's observation that an SLO was not quiet, and returns the SLO.
+
+    `id` is used if a new breach starts. If it is "", the SLO is not burning, and the observation only extends an
+    ongoing breach.
+    """
 
     feature_level = ANALYTICS_LEVEL
     tenant: str
@@ -172,7 +195,7 @@ class RecordSloBurn(InternalCommand, frozen=True, tag=359):
 
 
 class RecordSloQuiet(InternalCommand, frozen=True, tag=360):
-    """A voter has seen that a goal with these terms was quiet. Answers whether that has ended its breach."""
+    """Records a voter's observation that an SLO with these terms was quiet. Returns whether the breach ended."""
 
     feature_level = ANALYTICS_LEVEL
     tenant: str
@@ -195,7 +218,10 @@ class RecordSloQuiet(InternalCommand, frozen=True, tag=360):
 
 
 class RecordSloNotification(InternalCommand, frozen=True, tag=361):
-    """What has become of the start for the breach with this `id`: an execution, which stays, or a problem."""
+    """Records the outcome of starting the `notify` workflow for the breach `id`.
+
+    The outcome is an error, or an execution ID, which is never overwritten.
+    """
 
     feature_level = ANALYTICS_LEVEL
     tenant: str
@@ -214,5 +240,5 @@ class RecordSloNotification(InternalCommand, frozen=True, tag=361):
 
 
 def slo_not_found_message(name: str) -> str:
-    """What is said of one that is not there, or hidden."""
+    """Return the error message for an SLO that is missing or hidden."""
     return f"there is no goal {name!r}; `GET /v1/analytics/goals` lists them"

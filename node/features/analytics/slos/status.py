@@ -1,4 +1,4 @@
-"""A standing is made of two counts: of the tables, and of the live executions of a replica."""
+"""Computes an SLO's status from ended executions in the tables and running executions on a replica."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.features.analytics.slos.burn_rate import WINDOWS_S, SloCount, SloStatu
 
 
 class OverdueCounts(Struct, array_like=True, frozen=True):
-    """Of a replica that has applied everything up to the cluster time `applied`."""
+    """Counts of overdue executions, from a replica that has applied everything up to the cluster time `applied`."""
 
     applied: float
     counted: list[SloCountResult]
@@ -25,13 +25,13 @@ class OverdueCounts(Struct, array_like=True, frozen=True):
 def build_count_request(
     tenant: str, terms: SloTerms, now: float, *, whole_s: float = math.inf
 ) -> SloCountRequest:
-    """The whole time, then the windows. `whole_s`: no more than so much of the whole time is needed."""
+    """Return the request to count an SLO's whole period, and then each window. `whole_s` caps the whole period."""
     spans_s = (min(terms.over_s, whole_s), *WINDOWS_S.values())
     return SloCountRequest(tenant, terms.workflow, terms.within_s, tuple(now - span_s for span_s in spans_s))
 
 
 async def count_overdue(state: State, requests: Sequence[SloCountRequest], now: float) -> OverdueCounts:
-    """Those that are live at the call, and too late at `now`. Others have their turns meanwhile."""
+    """Count the executions that are running at the call and overdue at `now`. Yields to other tasks as it scans."""
     applied = state.now
     indexes: dict[tuple[str, str], list[int]] = {}
     for index, each in enumerate(requests):
@@ -53,7 +53,7 @@ async def count_overdue(state: State, requests: Sequence[SloCountRequest], now: 
 
 
 def build_slo_status(terms: SloTerms, ended: SloCountResult, live: SloCountResult) -> SloStatus:
-    """Of what `wanted_for` has asked."""
+    """Combine the counts of ended and running executions for a request from `build_count_request`."""
     whole, *windows = (
         replace(count, late=late.late) for count, late in zip(ended.counts, live.counts, strict=True)
     )

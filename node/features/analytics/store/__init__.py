@@ -1,1 +1,4 @@
-"""The files of one node. `catalog.py` says which are valid; `keeper.py` alone changes them, in a process."""
+"""The analytics files of one node.
+
+Start with `catalog.py`, which records the valid files. Only the ingester process (`ingester.py`) changes them.
+"""

@@ -1,7 +1,7 @@
-"""`catalog.db`: which parts are valid, and what is known to be missing. Its rows belong to this node.
+"""The node-local `catalog.db`, which lists the valid parts and the periods that are known to be missing.
 
-A part counts from the commit that names it; files are on disk before. No execution is in two valid parts. The keeper
-alone writes; anybody reads, each read being of one moment.
+A part becomes valid with the commit that adds it, and its files are on disk before that. No execution is in two valid
+parts. Only the ingester writes. Any process may read, and each read sees a consistent snapshot.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ HAS_FACTS: Final = "has_facts"
 REMOVALS_CHECKED: Final = "removals_checked"
 COVERED_SINCE: Final = "covered_since"
 DROPPED_BEFORE: Final = "dropped_before"
-"""Names of values. The last is a day: earlier ones have had to make room, and are not taken again."""
+"""The `meta` key of a day. Earlier days were deleted to free disk space, and are not ingested again."""
 INPUT_HASHES: Final = "#input_hash"
 """The name under which the table `sealed` records the removal of a workflow's input hashes. No fact can have it."""
 _decode_part: Final = msgspec.msgpack.Decoder(TablePart).decode
@@ -55,7 +55,10 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class DamagedFile(msgspec.Struct, frozen=True):
-    """A file that was set aside. `executions`: how many its day had of the tenant with it, up to `last_end`."""
+    """A quarantined file.
+
+    `executions` is how many executions the tenant had on that day up to `last_end`, including those in the file.
+    """
 
     at: float
     file: str
@@ -69,7 +72,7 @@ class DamagedFile(msgspec.Struct, frozen=True):
 
 
 class PartCatalog:
-    """The reading side. Its methods block, and raise sqlite3.Error."""
+    """Reads the catalog. All methods block, and can raise sqlite3.Error."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self.connection = connection
@@ -77,7 +80,7 @@ class PartCatalog:
     @classmethod
     @contextlib.contextmanager
     def read(cls, folder: Path) -> Iterator[Self]:
-        """As it is now; empty where there is none yet."""
+        """Open a snapshot of the catalog. It is empty if no catalog exists yet."""
         path = folder / CATALOG_FILE
         connection = open_reader(path) if path.exists() else None
         try:
@@ -95,18 +98,18 @@ class PartCatalog:
     def parts(
         self, tenant: str | None = None, *, since: float = -math.inf, until: float = math.inf
     ) -> list[TablePart]:
-        """Of a tenant, or of all, that may have executions which ended in this time; oldest first."""
+        """Return the parts of one tenant, or of all, that overlap a period, oldest first."""
         tenant_filter = "TRUE" if tenant is None else "tenant = ?3"
         values = (since, until) if tenant is None else (since, until, tenant)
         return self.parts_where(f"until >= ?1 AND since <= ?2 AND {tenant_filter}", *values)
 
     def parts_where(self, condition: str, *values: object) -> list[TablePart]:
-        """By a condition of our own."""
+        """Return the parts that match a trusted SQL condition, oldest first."""
         found = self.connection.execute(f"SELECT part FROM parts WHERE {condition} ORDER BY since", values)  # noqa: S608
         return [_decode_part(row[0]) for row in found]
 
     def numbers_of(self, day: int) -> ExecutionNumberSet:
-        """Of the executions of all tenants that ended on a day, and are here."""
+        """Return the numbers of the stored executions that ended on a day, for all tenants."""
         numbers = ExecutionNumberSet()
         for (encoded,) in self.connection.execute(
             "SELECT numbers FROM parts WHERE day = ? AND log = ''", (day,)
@@ -115,12 +118,12 @@ class PartCatalog:
         return numbers
 
     def days(self) -> dict[int, tuple[int, float]]:
-        """By day: how many executions, and the sum of their numbers. Nodes that have the same of it agree in both."""
+        """Return each day's execution count and sum of execution numbers. Both match on nodes with the same data."""
         select = "SELECT day, sum(executions), total(number_sum) FROM parts WHERE log = '' GROUP BY day"
         return {day: (count, total) for day, count, total in self.connection.execute(select)}
 
     def parts_with_numbers(self, day: int, after: str, limit: int) -> list[tuple[TablePart, bytes]]:
-        """Some of a day, in order of names, each with its encoded Numbers."""
+        """Return a page of a day's parts, sorted by name, each with its encoded `ExecutionNumberSet`."""
         select = (
             "SELECT part, numbers FROM parts WHERE day = ? AND log = '' AND name > ? ORDER BY name LIMIT ?"
         )
@@ -130,12 +133,12 @@ class PartCatalog:
         ]
 
     def workflows(self, tenant: str | None) -> list[tuple[str, str]]:
-        """(tenant, workflow) of all that may have rows."""
+        """Return the (tenant, workflow) pairs that may have rows."""
         select = "SELECT tenant, workflow FROM workflows WHERE ?1 IS NULL OR tenant = ?1"
         return self.connection.execute(select, (tenant,)).fetchall()
 
     def gaps(self) -> list[DataGap]:
-        """Oldest first."""
+        """Return the known gaps, including unrepaired files, oldest first."""
         found = [DataGap(*row) for row in self.connection.execute("SELECT * FROM gaps")]
         found += [
             DataGap(each.since, each.until, "damaged") for each in self.damages() if not each.is_repaired
@@ -143,21 +146,21 @@ class PartCatalog:
         return sorted(found, key=lambda gap: gap.since)
 
     def damages(self) -> list[DamagedFile]:
-        """Those of the last week, and those that are not mended."""
+        """Return the files that were found damaged in the last week, and all that are not repaired yet."""
         found = self.connection.execute("SELECT * FROM damages ORDER BY at")
         return [DamagedFile(*row[:-1], bool(row[-1])) for row in found]  # type: ignore[call-arg]
 
     def size(self) -> int:
-        """Bytes of all valid parts."""
+        """Return the total size of the valid parts, in bytes."""
         return int(self.connection.execute("SELECT total(bytes) FROM parts").fetchone()[0])
 
     def value(self, name: str, default: float = 0.0) -> float:
-        """A number that the keeper has put down."""
+        """Return a number that the ingester stored in the `meta` table."""
         found = self.connection.execute("SELECT value FROM meta WHERE name = ?", (name,)).fetchone()
         return default if found is None else float(found[0])
 
     def has_facts(self) -> bool:
-        """Was any ever written here, or a hash of an input?"""
+        """Return whether a fact or an input hash was ever written on this node."""
         return bool(self.value(HAS_FACTS))
 
     def unchecked_removals(self) -> list[tuple[str, str, str, bytes, float]]:
@@ -173,36 +176,36 @@ class PartCatalog:
         return {row[:4]: row[4] for row in self.connection.execute(select)}
 
     def extent(self) -> tuple[int, float | None]:
-        """(executions, the first end), without imported logs."""
+        """Return the execution count and the earliest end time, excluding imported logs."""
         select = "SELECT total(executions), min(since) FROM parts WHERE log = ''"
         count, since = self.connection.execute(select).fetchone()
         return int(count), since
 
     def first_day(self, now: float, keep_s: float) -> int:
-        """Of those that are kept."""
+        """Return the earliest day that is retained."""
         return int(max(day_of(now - keep_s), self.value(DROPPED_BEFORE, -math.inf)))
 
     def coverage(self, now: float, keep_s: float) -> TableCoverage:
-        """See Coverage."""
+        """Return the period that this node covers, and its gaps."""
         since = max(self.value(COVERED_SINCE, math.inf), day_of(now - keep_s) * DAY_S)
         return TableCoverage(since, tuple(self.gaps()))
 
     def cluster_id(self) -> str:
-        """Whose executions these are; "": nothing was taken over yet."""
+        """Return the ID of the cluster that the executions belong to, or "" before the first ingestion."""
         found = self.connection.execute("SELECT value FROM meta WHERE name = 'cluster'").fetchone()
         return "" if found is None else str(found[0])
 
 
 class WritablePartCatalog(PartCatalog):
-    """The writing side. What changes something is called within `changing`."""
+    """Reads and writes the catalog. Make changes inside `transaction`."""
 
     def __init__(self, folder: Path) -> None:
-        """Raises StoreDamaged too."""
+        """Open or create the catalog. Raises StoreDamaged or sqlite3.Error."""
         super().__init__(open_database(folder / CATALOG_FILE, _SCHEMA, version=_FORMAT))
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[None]:
-        """All of it, on disk, or nothing."""
+        """Commit the block's changes durably, or roll all of them back."""
         self.connection.execute("BEGIN IMMEDIATE")
         try:
             yield
@@ -212,7 +215,7 @@ class WritablePartCatalog(PartCatalog):
                 self.connection.execute("ROLLBACK")
 
     def put(self, name: str, value: float | str) -> None:
-        """See `value`."""
+        """Store a value in the `meta` table."""
         self.connection.execute("INSERT OR REPLACE INTO meta VALUES (?, ?)", (name, value))
 
     def request_copies(self) -> None:
@@ -220,12 +223,12 @@ class WritablePartCatalog(PartCatalog):
         self.put(WANTS_COPIES, 1 + secrets.randbits(52))
 
     def extend_coverage(self, since: float) -> None:
-        """See `coverage`."""
+        """Move the start of the covered period back to `since`, if that is earlier."""
         if since < self.value(COVERED_SINCE, math.inf):
             self.put(COVERED_SINCE, since)
 
     def add(self, part: TablePart, numbers: ExecutionNumberSet, workflows: Iterable[str], now: float) -> None:
-        """Its files are on disk."""
+        """Register a part whose files are already on disk."""
         where = (part.name, part.tenant, part.day, part.log, part.since, part.until)
         row = (*where, part.bytes, part.executions, part.number_sum, now, _encode(part), numbers.encoded())
         self.connection.execute("INSERT INTO parts VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
@@ -235,19 +238,19 @@ class WritablePartCatalog(PartCatalog):
         )
 
     def retire(self, parts: Sequence[TablePart], now: float) -> None:
-        """They count no more. Their files stay for those who are reading them."""
+        """Invalidate parts. Their files remain for queries that are still reading them."""
         self.connection.executemany("DELETE FROM parts WHERE name = ?", [(part.name,) for part in parts])
         self.connection.executemany(
             "INSERT INTO retired VALUES (?, ?)", [(now, _encode(each)) for each in parts]
         )
 
     def retired(self, before: float = math.inf) -> list[tuple[int, TablePart]]:
-        """(row, part)."""
+        """Return (rowid, part) for the parts that were retired before a time."""
         found = self.connection.execute("SELECT rowid, part FROM retired WHERE at < ?", (before,))
         return [(row, _decode_part(encoded)) for row, encoded in found]
 
     def add_gap(self, gap: DataGap) -> None:
-        """Gaps of one kind that touch become one."""
+        """Record a gap, merging it with adjacent gaps that have the same cause."""
         touching = "FROM gaps WHERE why = ?3 AND until >= ?1 - 60 AND since <= ?2 + 60"
         values = (gap.since, gap.until, gap.why)
         known = self.connection.execute(f"SELECT since, until {touching}", values).fetchall()

@@ -1,4 +1,4 @@
-"""What is still missing on a node that has copied all that other voters have. Pure."""
+"""Computes which periods a node still lacks after copying everything from other voters. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -9,20 +9,22 @@ from msgspec import Struct
 from node.analytics_query import DataGap
 
 FILLABLE_GAP_REASONS = ("not_taken",)
-"""The gaps that another voter's parts close; a damage is mended when its rows are counted again."""
+"""The gaps that another voter's parts can close. A damaged file counts as repaired only after a recount of
+its rows.
+"""
 _INHERITED = {"not_taken": "not_taken", "damaged": "not_taken", "disk": "disk"}
 _ROUNDING_S = 1e-6
 """The gap of a damaged file has times from the tables, which are rounded to microseconds. Other times are exact."""
 
 
 class TableCoverage(Struct, frozen=True):
-    """A node has every execution that ended from `since` on, but for the gaps."""
+    """The period that a node covers: every execution that ended from `since` onward, except in the gaps."""
 
     since: float
     gaps: tuple[DataGap, ...] = ()
 
     def covers(self, gap: DataGap) -> bool:
-        """All of this time."""
+        """Return whether this node has the gap's whole period."""
         overlaps = any(
             _not_after(own.since, gap.until) and _not_after(gap.since, own.until) for own in self.gaps
         )
@@ -34,7 +36,11 @@ def _not_after(first: float, second: float) -> bool:
 
 
 def merge_coverage(own: TableCoverage, others: Sequence[TableCoverage]) -> TableCoverage:
-    """A gap stays unless another has all of its time; and what they lack from before this node's time, it lacks too."""
+    """Return this node's coverage after it has copied from the others.
+
+    A gap remains unless another voter covers all of it. The node also inherits the others' gaps from before its own
+    coverage started.
+    """
     remaining = [
         gap
         for gap in own.gaps

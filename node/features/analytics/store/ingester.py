@@ -1,5 +1,7 @@
-"""The keeper: owner of the catalog and the parts of one node. It lives in a process, whose working directory is the
-folder of analytics."""
+"""The ingester, which is the only writer of a node's catalog and parts.
+
+It runs in a child process whose working directory is the analytics folder.
+"""
 
 from __future__ import annotations
 
@@ -40,11 +42,14 @@ from node.features.analytics.store.parts import (
 )
 
 _RECOVERY_FOLDER = Path("found")
-"""Where the files of a catalog that was lost wait to be taken again."""
+"""The folder where the files of a lost catalog wait to be added again."""
 
 
 class AnalyticsIngester:
-    """Its chores raise OSError, sqlite3.Error, duckdb.Error and StoreDamaged; what was valid before stays so."""
+    """Runs ingester jobs.
+
+    A job can raise OSError, sqlite3.Error, duckdb.Error or StoreDamaged. Data that was valid before stays valid.
+    """
 
     def __init__(self) -> None:
         self._catalog: WritablePartCatalog | None = None
@@ -52,13 +57,13 @@ class AnalyticsIngester:
         self._has_spill = False
 
     def close(self) -> None:
-        """Let go of the files."""
+        """Close DuckDB and the catalog."""
         self._connection.close()
         if self._catalog is not None:
             self._catalog.connection.close()
 
     def run_job(self, job: AnyIngesterJob, context: IngesterContext, work: Path) -> IngesterResult[Any]:
-        """`work`: an empty folder."""
+        """Run a job, using the empty folder `work` for temporary files."""
         if not self._has_spill:
             spill_into(self._connection, work.parent)
             self._has_spill = True
@@ -69,7 +74,7 @@ class AnalyticsIngester:
         except duckdb.Error:
             if store.verify(catalog.parts()):
                 raise
-            value = _dispatch(store, job)  # it had to read a part that was damaged
+            value = _dispatch(store, job)  # Retry now that the damaged part is quarantined.
         delete_retired(store, context.unread_before)
         wants = bool(catalog.value(WANTS_HISTORY)), int(catalog.value(WANTS_COPIES))
         return IngesterResult(value, store.log_messages, catalog.size(), bool(catalog.retired()), *wants)
@@ -89,7 +94,7 @@ class AnalyticsIngester:
         except duckdb.Error:
             if store.verify(store.catalog.parts()):
                 raise
-            suspend_unchecked_removals(store)  # The damaged part has been set aside.
+            suspend_unchecked_removals(store)  # The damaged part has been quarantined.
         self._catalog = store.catalog
         return store
 
@@ -138,7 +143,7 @@ def _record_recovery(store: PartStore, job: jobs.RecordRecovery) -> None:
 
 
 def _open_catalog(cluster_id: str, log_messages: list[IngesterLogMessage]) -> WritablePartCatalog:
-    """A catalog that is damaged is made again of the files."""
+    """Open the catalog. If it is damaged, create a new one and stage the existing files for recovery."""
     catalog = None
     try:
         catalog = WritablePartCatalog(Path())
@@ -176,7 +181,11 @@ def _open_catalog(cluster_id: str, log_messages: list[IngesterLogMessage]) -> Wr
 
 
 def _switch_cluster(store: PartStore) -> None:
-    """After `recover` or a restore. What ended behind this history never happened, and its numbers come again."""
+    """Adopt the new cluster ID after `recover` or a restore.
+
+    Executions that ended after the restored history are removed. They never happened in this cluster, and their numbers
+    will be reused.
+    """
     until = store.context.history_until + 1e-6
     for part in store.catalog.parts_where("until > ? AND log = ''", until):
         if store.verify([part]):
@@ -188,7 +197,10 @@ def _switch_cluster(store: PartStore) -> None:
 
 
 def _recover_parts(store: PartStore) -> None:
-    """Newest first: of two files with the same executions, that one has lost what had to go."""
+    """Add the files of a lost catalog to the new one.
+
+    The newest come first: if two files have the same executions, the newer one has the required deletions applied.
+    """
     found = sorted(_RECOVERY_FOLDER.glob("*.executions.parquet"), key=lambda path: -path.stat().st_mtime_ns)
     for path in found:
         try:
@@ -202,7 +214,10 @@ def _recover_parts(store: PartStore) -> None:
 
 
 def _rebuild_part(store: PartStore, name: str) -> TablePart | None:
-    """None: it is of an imported log, which comes from another voter; or it has lost a file."""
+    """Reconstruct a part's metadata from its files.
+
+    Return None if a file is missing, or if the part is an imported log, which is copied from another voter instead.
+    """
     files, connection = [], store.connection
     for table in TABLES:
         path = _RECOVERY_FOLDER / f"{name}.{table.name}.parquet"

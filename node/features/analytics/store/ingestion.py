@@ -1,4 +1,4 @@
-"""Executions come into the tables: from `history.db`, or from the parts of another node."""
+"""Adds executions to the tables, from `history.db` or from another node's parts."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ from node.features.analytics.store.parts import TablePart, is_file_intact
 
 EXECUTIONS_PER_BATCH: Final = 20_000
 BUFFERED_ROWS_MAX: Final = 120_000
-"""In memory, some 60 MB: then they are written, also in the midst of a chore."""
-_RECORDS_PER_READ: Final = 500  # in one transaction: a reader that stays makes the history's WAL grow
+"""The most rows held in memory, about 60 MB. They are then written, even in the middle of a job."""
+_RECORDS_PER_READ: Final = 500  # Long read transactions make the history's WAL grow.
 _READ_BYTES_MAX: Final = 8 * 1024 * 1024
 _PLANS_MAX: Final = 256
 
@@ -57,7 +57,7 @@ class _Plan(NamedTuple):
 
 
 def ingest_batch(store: PartStore, job: IngestBatch) -> IngestionProgress:
-    """See TakeOver."""
+    """Ingest one batch of executions from the history."""
     with contextlib.closing(open_reader(Path(store.context.history))) as history:
         backlog_entries = oldest_notes(history, EXECUTIONS_PER_BATCH)
         numbers = sorted({number for _, chunk in backlog_entries for number in chunk})
@@ -89,7 +89,10 @@ def ingest_batch(store: PartStore, job: IngestBatch) -> IngestionProgress:
 def _read_records(
     history: sqlite3.Connection, numbers: list[int]
 ) -> Iterator[tuple[int, float, float, bytes]]:
-    """(number, end, when it was written anew, record). One that was retried since has another number."""
+    """Yield (number, end time, rewrite time, record) for each execution.
+
+    An execution that has since been retried has a new number, and is not found.
+    """
     select = (
         "SELECT executions.number, finished_at, coalesce(at, 0), record FROM json_each(?) "
         "CROSS JOIN executions ON executions.number = value LEFT JOIN rewritten USING (number)"
@@ -108,7 +111,7 @@ def _read_records(
 
 
 class _Batch:
-    """Rows in memory, by tenant and day."""
+    """Buffers rows in memory, by tenant and day."""
 
     def __init__(self, store: PartStore, history: sqlite3.Connection) -> None:
         self._shelf = store
@@ -125,7 +128,7 @@ class _Batch:
         self.first_end = math.inf
 
     def add(self, number: int, ended_at: float, rewritten_at: float, record: bytes) -> None:
-        day = day_of(int(ended_at * 1e6 + 0.5) / 1e6)  # as its row will have it
+        day = day_of(int(ended_at * 1e6 + 0.5) / 1e6)  # Round to microseconds, as the row will.
         is_needed = day >= self._first_day and number not in self._shelf.numbers_of(day)
         if ended_at < self.first_end and not rewritten_at:
             self.first_end = ended_at
@@ -138,7 +141,7 @@ class _Batch:
             self._add_facts(add_rows(rows, x, plan.layout), x, plan, rewritten_at)
         except (sqlite3.Error, MemoryError):
             raise
-        except Exception as error:  # it would hold up all that come after it, on every voter
+        except Exception as error:  # One bad record would otherwise block ingestion on every voter.
             self._skip_unreadable(number, ended_at, error)
             return
         if not is_needed:
@@ -147,7 +150,7 @@ class _Batch:
             return
         if self._has_retried and self._shelf.is_outdated(x.id, number):
             return
-        if rows.executions[0].retries and x.id in self._ids:  # its earlier end was read a moment ago
+        if rows.executions[0].retries and x.id in self._ids:  # Its earlier run is still in the buffer.
             self.write()
         self._ids.add(x.id)
         known = self._rows.setdefault((x.tenant, day), rows)
@@ -250,13 +253,14 @@ class _Batch:
 
 
 def adopt_part(store: PartStore, job: AdoptPart) -> int:
-    """See Adopt."""
+    """Add the executions that this node lacks from a copied part, and return their count."""
     part, folder = job.part, Path(job.folder)
     numbers, workflows = _verify_copy(store, part, folder)
     if part.log:
         if not store.catalog.parts_where("name = ?", part.name):
             store.catalog.connection.executemany(
-                "DELETE FROM retired WHERE rowid = ?",  # it has come back: its files are those of this one
+                # The part is valid again, so its files must not be deleted.
+                "DELETE FROM retired WHERE rowid = ?",
                 [(row,) for row, each in store.catalog.retired() if each.name == part.name],
             )
             store.replace_parts([], [StagedPart(part, ExecutionNumberSet(), workflows, folder)])
@@ -300,7 +304,7 @@ def adopt_part(store: PartStore, job: AdoptPart) -> int:
 
 
 def _verify_copy(store: PartStore, part: TablePart, folder: Path) -> tuple[list[int], list[str]]:
-    """(numbers, workflows). No row of it is another tenant's."""
+    """Verify a copied part, including that all rows belong to its tenant. Return its numbers and workflows."""
     tables = {table.name: table for table in TABLES}
     for file in part.files:
         name = part.file_name(file.table)

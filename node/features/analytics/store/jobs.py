@@ -1,4 +1,7 @@
-"""What a node has its keeper do, one thing at a time. Each may be repeated, and the keeper may die in any of them."""
+"""The jobs that a node sends to its ingester, one at a time.
+
+Every job can safely be repeated, and tolerates a crash of the ingester at any point.
+"""
 
 from __future__ import annotations
 
@@ -15,19 +18,22 @@ A = TypeVar("A")
 
 
 class IngesterContext(Struct, frozen=True):
-    """What holds for every chore. `now` is cluster time. Nobody reads what was retired before `unread_before`."""
+    """The settings and times that are sent with every job.
+
+    `now` is the cluster time. No query still reads parts that were retired before `unread_before`.
+    """
 
     cluster_id: str
-    history: str  # where history.db is
+    history: str  # The path of history.db.
     now: float
     keep_s: float
     bytes_max: int
     unread_before: float
-    history_until: float = 0.0  # the cluster time of the state that this node has started with
+    history_until: float = 0.0  # The cluster time of the state that this node started with.
 
 
 class IngesterLogMessage(Struct, frozen=True):
-    """A line for the node's log."""
+    """A message for the node's log."""
 
     event: str
     text: str
@@ -36,53 +42,62 @@ class IngesterLogMessage(Struct, frozen=True):
 
 
 class IngesterResult(Struct, Generic[A], frozen=True):
-    """What a chore has given, and how the files are afterwards."""
+    """A job's result, and the state of the files afterwards."""
 
     value: A
     log_messages: list[IngesterLogMessage] = msgspec.field(name="said")
     bytes: int
-    has_retired: bool  # files that are to be deleted when nobody reads them
-    wants_history: bool  # something was lost here that history.db may have
+    has_retired: bool  # Some retired files are waiting to be deleted.
+    wants_history: bool  # Data was lost that history.db may still have.
     copy_request: int  # the ID of the pending request for copies from other voters, or 0
 
 
 class IngesterJob(Struct, Generic[A], frozen=True, tag=True, tag_field="chore"):
-    """See above."""
+    """The base class of ingester jobs. `A` is the result type."""
 
 
 class IngestBatch(IngesterJob[IngestionProgress], frozen=True):
-    """Some of what is noted; when nothing is, some of those under `older_below`. `lost`: see untaken.py."""
+    """Ingests a batch from the backlog, topped up with older executions numbered below `older_below`.
+
+    `lost` is a period whose executions left the history before they were ingested.
+    """
 
     older_below: int
     lost: tuple[float, float] | None
 
 
 class MaintainParts(IngesterJob[bool], frozen=True):
-    """Drop what is too old or too much, merge, check some files. True: there is more to do."""
+    """Enforces retention and size limits, and merges and verifies parts. Returns True if work remains."""
 
 
 class VerifyParts(IngesterJob[None], frozen=True):
-    """A query could not read these parts."""
+    """Verifies the parts that a query could not read."""
 
     names: tuple[str, ...]
 
 
 class AdoptPart(IngesterJob[int], frozen=True):
-    """Take what is missing here of another node's part, whose files lie in a folder. Gives how many executions. Raises
-    StoreDamaged for files that are not what the part says."""
+    """Adds the missing executions from another node's part, whose files are in `folder`, and returns their count.
+
+    Raises StoreDamaged if the files do not match the part's metadata.
+    """
 
     part: TablePart
     folder: str
 
 
 class RetainLogs(IngesterJob[None], frozen=True):
-    """Drop the imported logs but for these."""
+    """Deletes all imported logs except these."""
 
     ids: tuple[str, ...]
 
 
 class RecordRecovery(IngesterJob[None], frozen=True):
-    """`has_looked`: the history is being gone through again. `compared`: of the voters whose parts were copied."""
+    """Records progress in recovering missing data.
+
+    `has_looked` means that a rescan of the history has started. `compared` has the coverage of the voters whose parts
+    were copied.
+    """
 
     has_looked: bool = False
     compared: tuple[TableCoverage, ...] | None = None
@@ -91,7 +106,7 @@ class RecordRecovery(IngesterJob[None], frozen=True):
 
 
 class PurgeRetiredFiles(IngesterJob[None], frozen=True):
-    """Delete all files that count no more, also those that were set aside."""
+    """Deletes all retired and quarantined files."""
 
 
 AnyIngesterJob = (

@@ -1,4 +1,4 @@
-"""Parts are merged, checked and dropped, a bounded piece at a time."""
+"""Merges, verifies and deletes parts, in short time slices."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from node.features.analytics.store.part_writer import rewrite_parts
 from node.features.analytics.store.parts import QUARANTINE_FOLDER, TABLES_FOLDER, TablePart, day_text
 
 PART_ROWS_MAX: Final = 1_000_000
-"""Of a table in a merged part: some seconds to write it again."""
+"""The most rows of one table in a merged part. Rewriting a part of this size takes a few seconds."""
 MERGE_THRESHOLD: Final = 8
-"""So many parts of about one size become one: a row is written some five times in all."""
-_SMALL_ROWS: Final = 4096  # all below are of one size
+"""The number of similarly sized parts that triggers a merge. Each row is written about five times in total."""
+_SMALL_ROWS: Final = 4096  # All smaller parts are in one size tier.
 _PARTS_PER_MERGE_MAX: Final = 64
-_TIME_SLICE_S: Final = 2.0  # then what has ended meanwhile has its turn
+_TIME_SLICE_S: Final = 2.0  # After this time, ingestion gets its turn.
 CHECK_EVERY_S: Final = 7 * DAY_S
 _QUARANTINE_S: Final = 7 * DAY_S
 
 
 def maintain_parts(store: PartStore) -> bool:
-    """See Tidy."""
+    """Enforce the retention and size limits, then merge and verify parts. Return True if time ran out."""
     deadline = time.monotonic() + _TIME_SLICE_S
     _drop_old(store)
     _enforce_size_limit(store)
@@ -36,7 +36,7 @@ def maintain_parts(store: PartStore) -> bool:
     crowded = "SELECT tenant, day FROM parts WHERE log = '' GROUP BY tenant, day HAVING count(*) > 1"
     several = catalog.parts_where(f"log = '' AND (tenant, day) IN ({crowded})")
     for parts in plan_merges(several, today=day_of(now)):
-        if store.verify(parts):  # else a damage would get a new hash
+        if store.verify(parts):  # Otherwise damaged data would get a valid new hash.
             store.replace_parts(parts, [rewrite_parts(store.connection, store.work, parts)])
         if time.monotonic() > deadline:
             return True
@@ -48,7 +48,7 @@ def maintain_parts(store: PartStore) -> bool:
 
 
 def plan_merges(parts: Iterable[TablePart], *, today: int) -> list[list[TablePart]]:
-    """Groups that are each to become one part. A day that is over gets as few as fit."""
+    """Return groups of parts to merge into one part each. A past day is merged into as few parts as fit."""
     alike: dict[tuple[str, int, int], list[TablePart]] = defaultdict(list)
     for part in parts:
         size = 0 if part.day < today else ((part.rows // _SMALL_ROWS).bit_length() + 2) // 3
@@ -94,7 +94,7 @@ def _drop_old(store: PartStore) -> None:
 
 
 def _enforce_size_limit(store: PartStore) -> None:
-    """Whole days, oldest first; of the last one that is left, its oldest parts."""
+    """Delete whole days, oldest first, until the tables fit. From the last day, delete the oldest parts."""
     catalog = store.catalog
     while catalog.size() > store.context.bytes_max:
         select = "SELECT min(day), max(day) FROM parts WHERE log = ''"
@@ -123,12 +123,12 @@ def _drop(store: PartStore, parts: list[TablePart], limit: str) -> None:
 
 
 def delete_retired(store: PartStore, before: float) -> None:
-    """The files of parts that have counted no more since before then."""
+    """Delete the files of the parts that were retired before the given time."""
     retired = store.catalog.retired(before)
     for _, part in retired:
         for file in part.files:
             part.path(file.table).unlink(missing_ok=True)
-        with contextlib.suppress(OSError):  # others are in it
+        with contextlib.suppress(OSError):  # The folder may contain other parts.
             part.path("executions").parent.rmdir()
     if retired:
         with store.catalog.transaction():
@@ -138,7 +138,7 @@ def delete_retired(store: PartStore, before: float) -> None:
 
 
 def delete_orphan_files(store: PartStore) -> None:
-    """Files that the catalog does not know: a keeper has died before it named them."""
+    """Delete files that are not in the catalog because an ingester died before registering them."""
     parts = store.catalog.parts() + [part for _, part in store.catalog.retired()]
     known = {part.path(file.table) for part in parts for file in part.files}
     for path in TABLES_FOLDER.glob("*/*/*.parquet"):

@@ -1,4 +1,4 @@
-"""A set of executions by their numbers, which lie close together: a bit for each."""
+"""A set of execution numbers, stored as a bitmap because the numbers are close together."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ import msgspec
 
 _SHIFT: Final = 9
 _MASK: Final = (1 << _SHIFT) - 1
-_BYTES_MAX: Final = 128 * 1024 * 1024  # a million that lie far apart
+_BYTES_MAX: Final = 128 * 1024 * 1024  # Enough for a million widely spaced numbers.
 _decode: Final = msgspec.msgpack.Decoder(dict[int, bytes]).decode
 
 
 class ExecutionNumberSet:
-    """Five million take less than a megabyte."""
+    """A compact set of execution numbers. Five million take less than a megabyte."""
 
     __slots__ = ("_chunks",)
 
@@ -32,16 +32,18 @@ class ExecutionNumberSet:
         return sum(bits.bit_count() for bits in self._chunks.values())
 
     def add_encoded(self, encoded: bytes) -> None:
-        """Those of another set."""
+        """Add the numbers of an encoded set."""
         for chunk, bits in _chunks_of(encoded):
             self._chunks[chunk] = self._chunks.get(chunk, 0) | bits
 
     def has_all(self, encoded: bytes) -> bool:
-        """Of another set. Raises zlib.error and msgspec.DecodeError for what is none."""
+        """Return whether an encoded set is a subset of this one. Raises zlib.error or msgspec.DecodeError
+        for bad data.
+        """
         return not any(bits & ~self._chunks.get(chunk, 0) for chunk, bits in _chunks_of(encoded))
 
     def encoded(self) -> bytes:
-        """Equal sets give equal bytes."""
+        """Encode the set. Equal sets give equal bytes."""
         chunks = {
             chunk: bits.to_bytes(1 << _SHIFT - 3, "little") for chunk, bits in sorted(self._chunks.items())
         }

@@ -1,4 +1,4 @@
-"""The parts of one node while its keeper changes them: what all chores share."""
+"""The operations on a node's parts that all ingester jobs share."""
 
 from __future__ import annotations
 
@@ -17,7 +17,9 @@ from node.features.analytics.store.parts import QUARANTINE_FOLDER, TablePart, da
 
 
 class PartStore:
-    """For one chore. Paths are within the working directory, which is the folder of analytics."""
+    """Gives one job access to the parts. Paths are relative to the analytics folder, which is the working
+    directory.
+    """
 
     def __init__(
         self, catalog: WritablePartCatalog, connection: Connection, context: IngesterContext, work: Path
@@ -31,17 +33,17 @@ class PartStore:
 
     @property
     def first_day(self) -> int:
-        """Of those that are kept."""
+        """The earliest day that is retained."""
         return self.catalog.first_day(self.context.now, self.context.keep_s)
 
     def numbers_of(self, day: int) -> ExecutionNumberSet:
-        """See Catalog."""
+        """Return the numbers of a day's stored executions, cached until the parts change."""
         if day not in self._numbers:
             self._numbers[day] = self.catalog.numbers_of(day)
         return self._numbers[day]
 
     def replace_parts(self, old: Sequence[TablePart], new: Iterable[StagedPart | None]) -> None:
-        """At one moment."""
+        """Atomically replace old parts with new ones."""
         written = [each for each in new if each is not None]
         for each in written:
             move_into_place(each)
@@ -54,14 +56,17 @@ class PartStore:
     # ---- executions that were retried ----------------------------------------------------------------------------
 
     def is_outdated(self, id: str, number: int) -> bool:
-        """It was retried, and has ended anew."""
+        """Return whether the execution was retried and has ended again under a higher number."""
         select = "SELECT 1 FROM retried WHERE id = ? AND number > ?"
         return self.catalog.connection.execute(select, (id, number)).fetchone() is not None
 
     def rewrite_without_superseded(
         self, tenant: str, retried: Sequence[tuple[str, int, float]]
     ) -> tuple[list[TablePart], list[StagedPart | None]]:
-        """(parts that have rows of earlier ends, the same without them). `retried`: (id, number, accepted at)."""
+        """Record retried executions, and rewrite the parts that contain their earlier rows.
+
+        `retried` has (ID, number, accepted at) tuples. Return the old parts and their replacements.
+        """
         if not retried:
             return [], []
         with self.catalog.transaction():
@@ -90,10 +95,10 @@ class PartStore:
 
         return [part for part in parts if not part.log and has(part)]
 
-    # ---- facts that have become marked ---------------------------------------------------------------------------
+    # ---- facts that have become classified -----------------------------------------------------------------
 
     def removal_cutoffs(self, tenant: str, workflow: str) -> dict[str, float]:
-        """By fact: executions that ended up to then are not to have it."""
+        """Return a time for each removed fact. Executions that ended by then must not have that fact."""
         select = "SELECT fact, max(until) FROM sealed WHERE tenant = ? AND workflow = ? GROUP BY fact"
         return dict(self.catalog.connection.execute(select, (tenant, workflow)).fetchall())
 
@@ -128,7 +133,7 @@ class PartStore:
     # ---- damage --------------------------------------------------------------------------------------------------
 
     def verify(self, parts: Iterable[TablePart]) -> bool:
-        """Sets aside those that are not as they were written. False: there was one."""
+        """Quarantine the parts whose files are damaged. Return True if all are intact."""
         all_intact = True
         for part in parts:
             bad = [file.table for file in part.files if not is_file_intact(part.path(file.table), file)]
@@ -171,7 +176,9 @@ class PartStore:
         )
 
     def _extent_of(self, part: TablePart) -> tuple[int, float]:
-        """(executions, the last end) of its day and tenant, with those that were set aside a moment ago."""
+        """Return (executions, last end time) for the part's day and tenant, including parts that this job
+        quarantined.
+        """
         parts = self.catalog.parts_where("day = ? AND tenant = ? AND log = ''", part.day, part.tenant)
         found = [(sum(each.executions for each in parts), max(each.until for each in [part, *parts]))]
         this = (self.context.now, part.day, part.tenant)
@@ -181,7 +188,7 @@ class PartStore:
         )
 
     def record_repairs(self) -> None:
-        """Of the damages whose day has as many executions again."""
+        """Record a damaged file as repaired once its day has its former number of executions again."""
         for damage in self.catalog.damages():
             if damage.is_repaired:
                 continue
@@ -197,7 +204,7 @@ class PartStore:
 
 
 def fact_removal_sql(removals: Sequence[tuple[str, str, float]]) -> dict[str, str]:
-    """For `write_again`. `sealed`: (workflow, fact, until)."""
+    """Return the `changed` argument of `rewrite_parts` that applies the (workflow, fact, until) removals."""
     facts, names, hashes, changed = [], [], [], {}
     for workflow, fact, until in removals:
         workflow_filter, by_then = f"workflow = {sql_literal(workflow)}", f"<= {min(until, 1e18)!r}"

@@ -1,4 +1,7 @@
-"""Parts are written: of rows, or of other parts. In a process with DuckDB; each raises OSError and duckdb.Error."""
+"""Writes parts from rows or from other parts.
+
+These functions run in a process with DuckDB, and can raise OSError or duckdb.Error.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ _encode_lines: Final = msgspec.json.Encoder().encode_lines
 
 
 class StagedPart(NamedTuple):
-    """A part whose files lie in a folder of work."""
+    """A part whose files are still in a working folder."""
 
     part: TablePart
     numbers: ExecutionNumberSet
@@ -30,7 +33,7 @@ class StagedPart(NamedTuple):
 
 
 def write_rows(connection: Connection, folder: Path, rows: RowBatch, *, log: str = "") -> StagedPart:
-    """`rows`: of one tenant and day, or of one log; one execution at least."""
+    """Write rows as a part. They must have at least one execution, and belong to one tenant and day, or to one log."""
     selects = {}
     for table in TABLES:
         if table_rows := getattr(rows, table.name):
@@ -53,7 +56,7 @@ def _read_lines(table: TableSchema, lines: Path) -> str:
         f'make_timestamptz("{name}") AS "{name}"' if kind == "TIMESTAMPTZ" else f'"{name}"'
         for name, kind, _ in table.columns
     )
-    longest = max(min(lines.stat().st_size, _LINE_BYTES_MAX), 1 << 16)  # it sets so much memory aside
+    longest = max(min(lines.stat().st_size, _LINE_BYTES_MAX), 1 << 16)  # DuckDB allocates this much memory.
     options = f"format = 'newline_delimited', hive_partitioning = false, maximum_object_size = {longest}"
     return f"SELECT {columns} FROM read_json({sql_literal(lines)}, columns = {{{types}}}, {options})"  # noqa: S608
 
@@ -67,8 +70,11 @@ def rewrite_parts(
     without: str = "",
     changed: Mapping[str, str] | None = None,
 ) -> StagedPart | None:
-    """Parts of one tenant and day as one, in order of workflows; None: nothing is left. `without`: a condition for
-    executions that are left out. `changed`: by table, what stands in `REPLACE (…)` for its rows."""
+    """Merge parts of one tenant and day into one part, sorted by workflow. Return None if nothing remains.
+
+    `without` is an SQL condition for the executions to leave out. `changed` maps a table name to the content of a
+    `REPLACE (…)` clause.
+    """
     executions = f"({select_from_parts(EXECUTIONS, parts, source_folder)})"
     selects = {}
     for table in TABLES:
@@ -86,7 +92,7 @@ def rewrite_parts(
 def write_selected(
     connection: Connection, folder: Path, selects: Mapping[str, str], *, log: str = ""
 ) -> StagedPart | None:
-    """`selects`: by table, with all its columns. None: there is no execution."""
+    """Write a part from one SELECT per table, each with all its columns. Return None if there are no executions."""
     name = secrets.token_hex(8)
     files = []
     for table in [table for table in TABLES if table.name in selects]:
@@ -112,7 +118,7 @@ def write_selected(
 def summarize_executions_file(
     connection: Connection, executions: Path
 ) -> tuple[list[int], list[str], str, float, float]:
-    """(numbers, workflows, tenant, first end, last end) of a file."""
+    """Return (numbers, workflows, tenant, first end time, last end time) of an executions file."""
     [(numbers, workflows, tenant, since, until)] = connection.execute(
         "SELECT list(number), list(DISTINCT workflow), min(tenant), epoch_us(min(ended_at)), epoch_us(max(ended_at)) "
         "FROM read_parquet(?, hive_partitioning = false)",
@@ -122,7 +128,7 @@ def summarize_executions_file(
 
 
 def move_into_place(written: StagedPart) -> None:
-    """Durably. Nobody reads it before the catalog names it."""
+    """Durably move a part's files to their final location. They are not read until the catalog lists them."""
     part = written.part
     destination = part.path("executions").parent
     is_new = not destination.exists()

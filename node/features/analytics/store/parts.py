@@ -1,9 +1,11 @@
-"""A part: some executions of one tenant and day, each of them whole, in a file for each table. It never changes.
+"""Parts, the immutable storage units of the analytics tables.
 
-analytics/catalog.db                                 which parts are valid
-analytics/tables/TENANT/DAY/PART.TABLE.parquet
-analytics/work/                                      of jobs under way; emptied at a start
-analytics/damaged/                                   set aside, for a week
+A part has all the rows of some executions from one tenant and day, in one file per table.
+
+    analytics/catalog.db                              the list of valid parts
+    analytics/tables/TENANT/DAY/PART.TABLE.parquet
+    analytics/work/                                   files of running jobs; emptied at startup
+    analytics/damaged/                                quarantined files, retained for a week
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ PartName = Annotated[str, Meta(pattern=r"\A[0-9a-f]{16}\Z")]
 
 
 class PartFile(Struct, frozen=True):
-    """`columns`: how many the table had when it was written."""
+    """One table's file in a part. `columns` is the table's column count when the file was written."""
 
     table: Literal["executions", "steps", "waits"]
     rows: int
@@ -39,62 +41,61 @@ class PartFile(Struct, frozen=True):
 
 
 class TablePart(Struct, frozen=True):
-    """It belongs to the slices of its executions. A table without rows has no file."""
+    """The metadata of a part, which belongs to the slices of its executions. A table without rows has no file."""
 
     name: PartName
     tenant: str
     day: Annotated[int, Meta(ge=-_EPOCH_ORDINAL + 1, le=date.max.toordinal() - _EPOCH_ORDINAL)]
-    since: float  # the first end in it
-    until: float  # the last
-    number_sum: int  # of its executions: with their count it tells whether two nodes have the same
+    since: float  # The earliest end time of an execution.
+    until: float  # The latest end time.
+    # The sum of the execution numbers. Nodes compare it, with the count, to detect differences.
+    number_sum: int
     files: Annotated[tuple[PartFile, ...], Meta(min_length=1, max_length=3)]
-    log: str = (
-        ""  # the id of the imported log that it is of: then it may have any days, and stays as long as that
-    )
+    log: str = ""  # The imported log's ID, if any. Such a part may span days, and lives as long as the log.
 
     @property
     def executions(self) -> int:
-        """How many."""
+        """The number of executions."""
         return self.files[0].rows
 
     @property
     def rows(self) -> int:
-        """Of its biggest table."""
+        """The row count of the largest table."""
         return max(file.rows for file in self.files)
 
     @property
     def bytes(self) -> int:
-        """Of all its files."""
+        """The total size of the files."""
         return sum(file.bytes for file in self.files)
 
     def file_name(self, table: str) -> str:
-        """Without a folder."""
+        """Return the name of a table's file, without its folder."""
         return f"{self.name}.{table}.parquet"
 
     def path(self, table: str) -> Path:
-        """Within the folder of analytics."""
+        """Return the path of a table's file, relative to the analytics folder."""
         return tenant_folder(self.tenant) / day_text(self.day) / self.file_name(table)
 
 
 def tenant_folder(tenant: str) -> Path:
-    """Two tenants never share one, also where a file system knows no capitals."""
+    """Return a tenant's folder, which is unique even on a case-insensitive file system."""
     is_plain = _PLAIN.fullmatch(tenant)
     return TABLES_FOLDER / (tenant if is_plain else "_" + hashlib.sha256(tenant.encode()).hexdigest()[:32])
 
 
 def day_text(day: int) -> str:
-    """2026-12-30."""
+    """Format a day number as an ISO date, such as 2026-12-30."""
     return date.fromordinal(_EPOCH_ORDINAL + day).isoformat()
 
 
 def sha256_of(path: Path) -> str:
-    """Raises OSError."""
+    """Return a file's SHA-256 hash. Raises OSError."""
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def is_file_intact(path: Path, file: PartFile) -> bool:
-    """Is it there, byte for byte?"""
+    """Return whether the file exists with the expected size and hash."""
     try:
         return path.stat().st_size == file.bytes and sha256_of(path) == file.sha256
     except OSError:

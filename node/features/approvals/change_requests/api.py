@@ -1,4 +1,4 @@
-"""/v1/decisions: calls that wait until others have agreed."""
+"""Routes under /v1/decisions: change requests, which are API calls that wait for four-eyes approval."""
 
 from __future__ import annotations
 
@@ -53,13 +53,13 @@ TAG_ABOUT: Final = "Calls that others have to agree to"
 
 
 class DecisionBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/decisions/{id}/agree`, `/refuse`, `/withdraw`."""
+    """An optional comment, for `POST /v1/decisions/{id}/agree`, `/refuse` and `/withdraw`."""
 
     comment: Annotated[str, Meta(max_length=1000)] = ""
 
 
 class UrgentBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/decisions/{id}/urgent`."""
+    """The reason for acting before approval, for `POST /v1/decisions/{id}/urgent`."""
 
     reason: Annotated[str, Meta(min_length=1, max_length=1000)]
 
@@ -74,10 +74,10 @@ class UrgentBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource="Tenant",
 )
 async def list_change_requests(call: Call) -> AnyReply:
-    """What waits for the caller's agreement, and what the caller has asked for: the newest 200.
+    """List the newest 200 change requests that the caller submitted or is asked to approve.
 
-    Who manages access sees all of the tenant. `approvals`: steps of executions that the caller may decide, or
-    was asked back about.
+    A caller who manages access sees all of the tenant's. `approvals` lists the approval steps that the caller may
+    decide, or about which an approver has asked the caller for information.
     """
     found = await call.call_leader(ListChangeRequests(call.query().flag("all")))
     approvals = await call.call_leader(ListPendingApprovals())
@@ -98,12 +98,13 @@ async def list_change_requests(call: Call) -> AnyReply:
     resource="Tenant",
 )
 async def get_approval(call: Call) -> AnyReply:
-    """What an approval asks, who has answered what, and what was said about it; also when it is over.
+    """Get an open or closed approval, with its content, responses and messages.
 
-    For who may read the execution, who is asked, and who was asked back.
+    It is visible to anyone who may read the execution, to its approvers, and to an initiator who was asked for
+    information.
     """
     approval_query = await approval_query_of(call)
-    is_legacy = call.node.level() < 6 and not approval_query.path  # an earlier leader lists no paths
+    is_legacy = call.node.level() < 6 and not approval_query.path  # an older leader lists no loop paths
     return Reply(
         as_json(
             question_object(
@@ -126,7 +127,7 @@ async def get_approval(call: Call) -> AnyReply:
     resource="Tenant",
 )
 async def get_change_request(call: Call) -> AnyReply:
-    """One of them, with what would be done, and what is there before."""
+    """Get a change request, with the proposed change and the current state that it would replace."""
     view = await decrypt_request_body(
         call.node.opening, await call.call_leader(GetChangeRequest(_request_number(call)))
     )
@@ -155,7 +156,7 @@ async def get_change_request(call: Call) -> AnyReply:
     resource="Tenant",
 )
 async def approve(call: Call) -> AnyReply:
-    """Agree; with the last agreement the call is carried out, for whoever has sent it."""
+    """Approve a change request. After the last approval, it is executed on behalf of the requester."""
     fields = await call.read(DecisionBody)
     return await _execute_if_approved(
         call, await call.call_leader(ApproveChangeRequestMutation(_request_number(call), fields.comment))
@@ -163,7 +164,7 @@ async def approve(call: Call) -> AnyReply:
 
 
 async def _execute_if_approved(call: Call, view: ChangeRequestView) -> AnyReply:
-    """A request, after it was carried out if nobody is missing."""
+    """Execute a change request if it has all its approvals, and return its current state."""
     if view.status != AGREED:
         return _full_reply(view)
     outcome = await call.node.service(ChangeRequestService).execute(call.caller.tenant, view.number)
@@ -184,9 +185,9 @@ def _full_reply(view: ChangeRequestView, **more: Any) -> AnyReply:
     resource="Tenant",
 )
 async def urgent(call: Call) -> AnyReply:
-    """Carry out a call of one's own before others agree, where its rule permits that.
+    """Execute your own change request before it is approved, if its rule permits that.
 
-    The agreement is due within a day, and all admins see that it is missing.
+    The approval is then due within a day, and all admins can see that it is missing.
     """
     fields = await call.read(UrgentBody)
     return await _execute_if_approved(
@@ -210,7 +211,7 @@ def _ending_route(name: str) -> Route:
 
 @_ending_route("refuse")
 async def reject(call: Call) -> AnyReply:
-    """Say no: the call is not carried out."""
+    """Reject a change request, so that it is not executed."""
     fields = await call.read(DecisionBody)
     return _full_reply(
         await call.call_leader(EndChangeRequestMutation(_request_number(call), "refused", fields.comment))
@@ -219,7 +220,7 @@ async def reject(call: Call) -> AnyReply:
 
 @_ending_route("withdraw")
 async def withdraw(call: Call) -> AnyReply:
-    """Take a call of one's own back."""
+    """Withdraw your own change request."""
     fields = await call.read(DecisionBody)
     return _full_reply(
         await call.call_leader(EndChangeRequestMutation(_request_number(call), "withdrawn", fields.comment))

@@ -1,7 +1,9 @@
-"""Calls that need an agreement are kept, and carried out when all have agreed: at once by the node that heard the last
-one, else by the leader, which looks for those whose node went away.
+"""Stores API calls that need four-eyes approval, and executes them once they are approved.
 
-A call with a secret in its body or its answer is not carried out for anybody: whoever asked sends it again.
+The node that receives the last approval executes the call immediately. If that node fails, the leader finds the call
+and executes it.
+
+A call with a secret in its body or response is never executed automatically. The requester sends it again.
 """
 
 from __future__ import annotations
@@ -52,13 +54,13 @@ log = logging.getLogger(__name__)
 
 POLL_S: Final = 5.0
 EXECUTE_TIMEOUT_S: Final = 20.0
-"""Whoever agreed last waits for it; an execution that was started goes on."""
+"""The time limit for executing a call, while the last approver waits. An execution that it started continues."""
 REPORT_AGAIN_S: Final = 30.0
-"""After so long the leader hears of the same login again: another node may lead."""
+"""The interval at which the same login is reported again, because the leader may have changed."""
 _KEYS_PER_COMMAND: Final = 500
 _REPORTED_LOGINS_MAX: Final = 10_000
 _RETRYABLE_STATUSES: Final = frozenset({408, 429, 503, 507})
-"""It may pass another time."""
+"""HTTP statuses after which the call is retried later."""
 
 
 class _Keyed(msgspec.Struct):
@@ -67,13 +69,12 @@ class _Keyed(msgspec.Struct):
 
 
 class ChangeRequestService(BackgroundService):
-    """Implements `node.api.holding.Holding`."""
+    """Stores and executes change requests for the API. The protocol is in node/api/change_requests/capture.py."""
 
     skip_on_witness = True
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
         return cls(node.call_leader, node.coordinator, node.level)
 
     def __init__(
@@ -87,13 +88,13 @@ class ChangeRequestService(BackgroundService):
         self._reported_logins: dict[str, tuple[AuthenticatedIdentity, float]] = {}
 
     def open(self, api: CallReplayer) -> None:
-        """See Holding."""
+        """Attach the API server that executes approved calls."""
         self._api = api
 
-    # ---- calls that come ------------------------------------------------------------------------------------------
+    # ---- incoming calls ------------------------------------------------------------------------------------
 
     async def hold(self, call: Call, error: AgreementNeeded) -> AnyReply:
-        """See Holding."""
+        """Store a call as a change request, or execute it if it is an approved call that was sent again."""
         stored_call, row = await self._with_target_row(call, await capture_call(call))
         route, key = (
             call.route,
@@ -134,7 +135,10 @@ class ChangeRequestService(BackgroundService):
     async def _with_target_row(
         self, call: Call, stored_call: CapturedCall
     ) -> tuple[CapturedCall, tuple[str, str]]:
-        """A part of an id may mean another execution tomorrow: the whole one is kept."""
+        """Return the call and the (table, name) of the row that it targets.
+
+        A partial execution id is expanded, because it could later match a different execution.
+        """
         table, _, parameter = call.route.row.partition(" ")
         name = call.parameters[parameter] if parameter else ""
         if table != EXECUTIONS:
@@ -145,7 +149,7 @@ class ChangeRequestService(BackgroundService):
     async def _execute_resent(
         self, view: ChangeRequestView, stored_call: CapturedCall, caller: Caller
     ) -> AnyReply:
-        """Whoever asked has sent it again. If it fails, they may do so once more."""
+        """Execute an approved call that the requester has sent again. If it fails, they may send it once more."""
         assert self._api is not None, "the API listens"
         try:
             view = await self._load_approved(caller.tenant, view.number)
@@ -159,14 +163,14 @@ class ChangeRequestService(BackgroundService):
                 await self._call_leader(RequireMoreApprovalsMutation(view.number, error.rules))
             )
         if reply.status < 400:
-            with suppress(ThaiyyalError):  # its secret must get to them whatever happens here
+            with suppress(ThaiyyalError):  # the requester must get the secret even if this fails
                 await self._call_leader(EndChangeRequestMutation(view.number, "done"))
         return reply
 
-    # ---- calls that all have agreed to ----------------------------------------------------------------------------
+    # ---- approved calls ------------------------------------------------------------------------------------
 
     async def execute(self, tenant: str, number: int) -> str:
-        """What became of it, for people. What may pass is tried again later."""
+        """Execute an approved change request, and return a readable outcome. Transient failures are retried later."""
         assert self._api is not None, "the API listens"
         try:
             view = await self._load_approved(tenant, number)
@@ -185,11 +189,11 @@ class ChangeRequestService(BackgroundService):
             except AgreementNeeded as error:
                 return await self._require_more_approvals(view, error)
             if reply.status < 400:
-                with suppress(Conflict):  # of most the log knows it by itself
+                with suppress(Conflict):  # most calls were already recorded as done by their own command
                     await self._call_leader(EndChangeRequestMutation(number, "done"))
             elif reply.status in _RETRYABLE_STATUSES or is_internal_error(reply):
                 return await self._describe_retry(number, describe_failed_reply(reply))
-            with suppress(ThaiyyalError):  # it is done all the same
+            with suppress(ThaiyyalError):  # the call is done even if its response is not stored
                 await self._call_leader(
                     StoreCallResponseMutation(number, caller.carrier, encode_response(reply), tenant)
                 )
@@ -202,7 +206,9 @@ class ChangeRequestService(BackgroundService):
         return f"done ({reply.status})"
 
     async def current_state(self, view: ChangeRequestView) -> object:
-        """What stands where the call would write, whatever rules say: the leader has judged who sees that."""
+        """Return the state that the call would replace. This skips access rules, which the leader has
+        already checked.
+        """
         assert self._api is not None, "the API listens"
         return await self._api.before(decode_stored_call(view), _node_caller(view.caller.tenant))
 
@@ -210,7 +216,7 @@ class ChangeRequestService(BackgroundService):
         with acting_as(_node_caller(tenant)):
             view = await self._call_leader(GetApprovedChangeRequest(tenant, number))
         if view.encrypted_body and self._api is not None:
-            with acting_as(None):  # for the call alone: nobody sees it
+            with acting_as(None):  # decrypted only to execute it, and shown to nobody
                 view = await decrypt_request_body(self._api.node.opening, view)
         if view.encrypted_body:
             raise Conflict("marked data in it is erased")
@@ -223,7 +229,7 @@ class ChangeRequestService(BackgroundService):
             more = await self._call_leader(RequireMoreApprovalsMutation(view.number, error.rules))
         except Conflict as conflict:
             return await self._void(view.number, conflict.message)
-        if more.status == AGREED:  # those who have agreed are asked by these rules, too
+        if more.status == AGREED:  # the existing approvals satisfy the new rules too
             return await self.execute(view.caller.tenant, view.number)
         return f"it waits on: {error.message}"
 
@@ -235,12 +241,12 @@ class ChangeRequestService(BackgroundService):
     async def _void(self, number: int, reason: str) -> str:
         try:
             await self._call_leader(EndChangeRequestMutation(number, "void", reason))
-        except Conflict:  # another node was at it, or whoever asked
+        except Conflict:  # another node or the requester already ended it
             return await self._call_leader(GetChangeRequestStatus(number))
         return f"void: {reason}"
 
     async def run(self) -> None:
-        """See Part."""
+        """While leading, execute approved calls that were left unfinished, and erase the keys of ended ones."""
         while True:
             await until_beat(POLL_S)
             if self._coordinator is None or not self._coordinator.is_leading or self._api is None:
@@ -253,7 +259,7 @@ class ChangeRequestService(BackgroundService):
                 _log_delay(error)
 
     async def _retry(self, tenant: str, number: int) -> None:
-        """One that fails keeps no other from its turn."""
+        """Execute one change request, and log any error so that it does not block the others."""
         try:
             await self.execute(tenant, number)
         except ThaiyyalError as error:
@@ -264,10 +270,10 @@ class ChangeRequestService(BackgroundService):
                 extra={"event": "decisions.fault", "tenant": tenant, "number": number},
             )
 
-    # ---- what issuers say of people -------------------------------------------------------------------------------
+    # ---- claims from identity providers --------------------------------------------------------------------
 
     def is_news(self, login: AuthenticatedIdentity) -> bool:
-        """See Holding."""
+        """Return whether a login's claims should be reported to the leader, and if so, record them as reported."""
         if self._level() < RefreshRequestLogin.feature_level:
             return False
         reported, now = self._reported_logins.get(login.subject), self._loop.time()
@@ -283,17 +289,18 @@ class ChangeRequestService(BackgroundService):
         return True
 
     async def pass_on(self, login: AuthenticatedIdentity) -> None:
-        """See Holding."""
+        """Report a login's roles and groups to the leader."""
         try:
             async with asyncio.timeout(POLL_S):
                 await self._call_leader(
                     ReportLogin(LoginClaims(login.subject, login.roles, login.groups, login.issued_at))
                 )
         except (ThaiyyalError, TimeoutError):
+            # retry sooner, on the user's next call
             self._reported_logins[login.subject] = (
                 login,
                 self._loop.time() + POLL_S,
-            )  # sooner, with another call of theirs
+            )
 
 
 async def _erase_ended_keys(leader: Coordinator) -> None:
@@ -308,7 +315,10 @@ async def _erase_ended_keys(leader: Coordinator) -> None:
 
 
 async def _shown_body(call: Call, body: bytes) -> bytes:
-    """Of a call that is sent again. Raises what refuses it whoever agrees."""
+    """Return the body that approvers see for a call that must be sent again.
+
+    Raises any error that would reject the call even with approval.
+    """
     route = call.route
     if route.redact_body is None:
         return b"" if route.has_secret_body else body
@@ -318,7 +328,7 @@ async def _shown_body(call: Call, body: bytes) -> bytes:
 
 
 def _idempotency_key_in(call: Call, body: bytes) -> str:
-    """Where a body has the key of its repetitions."""
+    """Return the idempotency key in a request body, or ""."""
     if call.route.body is None:
         return ""
     try:
@@ -329,7 +339,7 @@ def _idempotency_key_in(call: Call, body: bytes) -> str:
 
 
 def _approved_caller(caller: Caller, view: ChangeRequestView) -> Caller:
-    """Whoever asked, for one try to carry it out."""
+    """Return the requester's identity with the approvals attached, for one attempt to execute the call."""
     return replace(
         caller,
         agreed=tuple(required.rule for required in view.asked),

@@ -1,5 +1,8 @@
-"""A call with marked values in its body is kept twice: with masks, and sealed under a row of keys of its own. So it is
-erased with the people whom it is about, and no backup has it once the call has ended."""
+"""Protects classified values in the body of a change request.
+
+The body is stored twice: masked, and encrypted under its own key row. It is therefore erased with its data subjects,
+and no backup has it once the request has ended.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ from node.values.classified_format import KeyScope, mask, merge_classes
 
 
 class ProtectedCall(NamedTuple):
-    """As `HoldCall` takes them. `said`: what tells a repetition."""
+    """The stored forms of a call, as `SubmitChangeRequest` takes them. `fingerprint` identifies a repeated call."""
 
     body: bytes
     fingerprint: str
@@ -33,7 +36,7 @@ class ProtectedCall(NamedTuple):
 
 
 async def protect_call(call: Call, stored_call: CapturedCall, fingerprint: str) -> ProtectedCall:
-    """Raises what the call itself would for its marked values."""
+    """Mask and encrypt the classified values of a call. Raises the errors that the call would raise for them."""
     found = BodyClassification()
     if call.route.classify_body is not None:
         with acting_as(replace(call.caller, agreed=(DRY_RUN,))):
@@ -52,7 +55,7 @@ async def protect_call(call: Call, stored_call: CapturedCall, fingerprint: str) 
 
 
 async def decrypt_request_body(decryptor: ValueCrypto, view: ChangeRequestView) -> ChangeRequestView:
-    """With its body as it came, and nothing `sealed` left, if whoever asks may read all classes in it."""
+    """Return the view with its original body and no `encrypted_body`, if the caller may read all its data classes."""
     if not view.encrypted_body:
         return view
     [body] = await decryptor.values([view.encrypted_body], view.caller.tenant)
@@ -60,7 +63,7 @@ async def decrypt_request_body(decryptor: ValueCrypto, view: ChangeRequestView) 
 
 
 def _with_masks(stored_call: CapturedCall, found: BodyClassification) -> CapturedCall:
-    if () in found.places:  # an event, whose attributes may be headers
+    if () in found.places:  # an event, whose attributes may be in the headers
         return stored_call._replace(body=mask(found.places[()]).encode(), headers=())
     body = json.loads(stored_call.body.decode("utf-8-sig", "replace"))
     for path, classes in found.places.items():

@@ -1,4 +1,7 @@
-"""What a call that waits would do to a label of a workflow. Its body has a number; whoever agrees needs the steps."""
+"""Previews how a change request would move a workflow label.
+
+The request has only a version number, but approvers need to see the definitions.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ LABEL_OPERATIONS: Final = ("releaseWorkflow", "goOnWithRelease", "rollBackWorkfl
 
 
 class LabelMovePreview(msgspec.Struct, frozen=True, array_like=True):
-    """Versions are 0, and their definitions empty, for none. For a label that is new, `before` is what is live."""
+    """A label's old and new versions, with their definitions.
+
+    A missing version is 0, and its definition is empty. For a new label, `before` is the live definition.
+    """
 
     label: str
     old: int
@@ -34,7 +40,7 @@ class _Body(msgspec.Struct):
 
 
 def parse_label_move(stored_call: CapturedCall) -> tuple[str, int | str] | None:
-    """(label, version) as a call names them. None: it moves no label, or will be refused for its body."""
+    """Return the label and version that a call names, or None if it moves no label or its body is invalid."""
     if stored_call.operation not in LABEL_OPERATIONS:
         return None
     try:
@@ -51,7 +57,7 @@ def parse_label_move(stored_call: CapturedCall) -> tuple[str, int | str] | None:
 def preview_label_move(
     state: State, workflow: StoredWorkflow, operation: str, label: str, version: int | str
 ) -> LabelMovePreview | None:
-    """None: there is nothing to move."""
+    """Return the move that an operation would make, or None if there is nothing to move."""
     if isinstance(version, str):
         version = workflow.effective_labels[version].version if version in workflow.effective_labels else 0
     at = workflow.effective_labels.get(label)
@@ -73,7 +79,7 @@ def preview_label_move(
 def with_definitions(
     state: State, workflow: StoredWorkflow, label: str, old: int, new: int
 ) -> LabelMovePreview:
-    """A move from one version to another."""
+    """Build the preview of a move between two versions."""
     before, after = (
         state.definitions[version.plan].payload if (version := workflow.find_version(number)) else b""
         for number in (old or workflow.effective_labels.get(LIVE, VersionLabel(0)).version, new)

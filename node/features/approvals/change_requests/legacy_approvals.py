@@ -1,5 +1,7 @@
-"""A question while the cluster is below feature level 6. Its leader may know no questions, but it lists approvals, and
-all of them are plain."""
+"""Reads an approval while the cluster is below feature level 6.
+
+The leader may not support `GetApproval` then. It can list approvals, and none of them has a form or content.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,10 @@ from node.features.approvals.change_requests.queries import ListPendingApprovals
 
 
 async def approval_from_list(call: Call, query: GetApproval) -> ApprovalRequestView:
-    """Of its approvers only the caller is known, and those who have agreed. Raises NotFound."""
+    """Build the view of an approval from the caller's list of approvals. Raises NotFound.
+
+    The only known approvers are the caller and those who have already approved.
+    """
     for one in await call.call_leader(ListPendingApprovals()):
         if (one.execution_id, one.step, one.path) == (query.execution_id, query.step, query.path):
             return ApprovalRequestView(

@@ -1,4 +1,4 @@
-"""Approvals of executions that wait for whoever asks, as the leader finds them."""
+"""Finds, on the leader, the approval steps that are waiting for a caller."""
 
 from __future__ import annotations
 
@@ -23,12 +23,15 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 _SCAN_SLICE: Final = 1000
-"""Executions that are looked at in one turn of the loop: a long look must not hold up everybody else."""
+"""The executions scanned between yields to the event loop, so that a long scan does not block other work."""
 
 
 class PendingApprovalView(Struct, frozen=True, array_like=True):
-    """A question that an approval asks; in a loop one for each `path`. `until` 0: it has no time limit. `agreed`: who
-    has, where several have to; `missing`: so many more. `may_reply`: whoever asks was asked back."""
+    """An open approval request. In a loop, there is one for each `path`.
+
+    `until` is 0 if there is no deadline. With several approvers, `agreed` lists those who have approved, and `missing`
+    is how many more are needed. `may_reply` means that an approver asked the caller for information.
+    """
 
     execution_id: str
     workflow_id: str
@@ -45,7 +48,10 @@ class PendingApprovalView(Struct, frozen=True, array_like=True):
 
 
 async def pending_approvals_for(leader: Coordinator, caller: Caller, limit: int) -> list[PendingApprovalView]:
-    """Those of the newest executions first. Whoever may not send signals to an execution decides nothing there."""
+    """Return the approvals that wait for the caller, newest execution first.
+
+    Deciding an approval requires permission to send signals to its execution.
+    """
     found: list[PendingApprovalView] = []
     executions = list(leader.state.executions.values())
     for end in range(len(executions), 0, -_SCAN_SLICE):
@@ -66,7 +72,7 @@ async def pending_approvals_for(leader: Coordinator, caller: Caller, limit: int)
 async def _view_if_pending_for(
     leader: Coordinator, caller: Caller, x: Execution, scope: Scope, attempt: Attempt
 ) -> PendingApprovalView | None:
-    """If it waits for this caller's answer or reply. What they have handed on does not."""
+    """Return the view of an approval if it needs the caller's decision or reply. A delegated one needs no decision."""
     each = leader.signals.awaited_by(x, attempt)
     if each is None or x.status or attempt.stage != Stage.SIGNAL:
         return None
@@ -99,7 +105,7 @@ async def _view_if_pending_for(
 
 
 def _waiting_approvals(leader: Coordinator, x: Execution) -> Iterator[tuple[Scope, Attempt]]:
-    """Approvals that wait now."""
+    """Yield the approval attempts of an execution that are currently waiting."""
     if x.status or x.ending:
         return
     program = leader.state.definitions[x.plan].program

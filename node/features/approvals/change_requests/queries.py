@@ -1,4 +1,4 @@
-"""What nodes ask the leader about calls that wait for an agreement, and approvals that wait for a decision."""
+"""Leader queries and mutations for change requests and pending approvals."""
 
 from __future__ import annotations
 
@@ -51,21 +51,26 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 REQUEST_TTL_S: Final = 86_400.0
-"""So long a call waits for its agreement, and one that was urgent may be without it."""
+"""The time that a change request may wait for approval, and then for its execution."""
 TAKEOVER_DELAY_S: Final = 30.0
-"""So long the node that heard the last agreement has its turn, before the leader carries out a call."""
+"""The time that the node with the last approval has to execute a call, before the leader takes over."""
 ROLES_ASKED_MAX: Final = 10
-"""By one person at a time."""
+"""The maximum number of pending role requests for one person."""
 ROLE_BYTES_MAX: Final = 32 * 1024
-"""Of such a request: its reason and a hundred workflows fit."""
+"""The maximum size of a role request. It fits a reason and a hundred workflows."""
 _GRANT_ROLE_OPERATION: Final = "grantRole"
 _LIST_MAX: Final = 200
 
 
 class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
-    """Keep a call until the people whom `rules` name have agreed. `outside`: there are logins that nobody in the
-    cluster can make. `row`: (table, name) of what it changes. `again`: it is not carried out for whoever asks, who
-    sends it again; by this it is known then. Raises RequestInvalid when nobody could ever agree."""
+    """Stores a call until the people that `rules` require have approved it.
+
+    `outside` says whether there are external logins, which nobody in the cluster can create. `row` is the (table, name)
+    that the call changes. `again` is set if the requester must send the call again after approval, and is the
+    fingerprint that identifies it then.
+
+    Raises RequestInvalid if nobody could ever approve it.
+    """
 
     asked_by = "any node"
     is_remembered = False
@@ -81,8 +86,8 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
     tenant: str = ""
     row: tuple[str, str] = ("", "")
     again: str = ""
-    encrypted_body: Plain = msgspec.field(default=b"", name="sealed")  # see `Request`
-    keys: Plain = b""  # encoded: (the row that this is under, the rows that its values go to)
+    encrypted_body: Plain = msgspec.field(default=b"", name="sealed")  # see `classified_bodies.py`
+    keys: Plain = b""  # encoded: (the body's key row, the key rows that its values go to)
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ChangeRequestView:
         caller = require_caller()
@@ -125,7 +130,7 @@ class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
 
 
 class ListChangeRequests(Query[list[ChangeRequestView]], frozen=True, tag=1):
-    """Newest first, without bodies. `all`: those that have ended, too."""
+    """Lists change requests without their bodies, newest first. `all` includes those that have ended."""
 
     method = "engine.decisions"
     asked_by = "any node"
@@ -146,7 +151,7 @@ class ListChangeRequests(Query[list[ChangeRequestView]], frozen=True, tag=1):
 
 
 class ListPendingApprovals(Query[list[PendingApprovalView]], frozen=True, tag=5):
-    """Steps of executions that whoever asks may decide now."""
+    """Lists the approval steps that are waiting for the caller."""
 
     method = "engine.decisions"
     asked_by = "any node"
@@ -156,7 +161,7 @@ class ListPendingApprovals(Query[list[PendingApprovalView]], frozen=True, tag=5)
 
 
 class GetChangeRequest(Query[ChangeRequestView], frozen=True, tag=2):
-    """Raises NotFound, also for one that is nothing to whoever asks."""
+    """Returns a change request. Raises NotFound if it does not exist or is not visible to the caller."""
 
     method = "engine.decisions"
     asked_by = "any node"
@@ -167,7 +172,10 @@ class GetChangeRequest(Query[ChangeRequestView], frozen=True, tag=2):
 
 
 class GetLabelMovePreview(Query[LabelMovePreview | None], frozen=True, tag=7):
-    """Of a call whose body, which may be sealed here, names this label and version. Raises NotFound."""
+    """Previews the label move of a change request. Raises NotFound.
+
+    The calling node passes the label and version, because the body may be encrypted on the leader.
+    """
 
     method = "engine.decisions"
     asked_by = "any node"
@@ -183,17 +191,19 @@ class GetLabelMovePreview(Query[LabelMovePreview | None], frozen=True, tag=7):
         request = leader.state.requests[require_caller().tenant, self.number]
         if workflow is None or not may_see_before(leader, require_caller(), request):
             return None
-        if request.was_executed:  # any move before its own would have made it void
+        if request.was_executed:  # any earlier move would have voided the request
             own = next(iter(moves_since(workflow, request)), None)
             if own is None or own.mover.by != view.caller.subject:
-                return None  # it has moved nothing
+                return None  # the request moved nothing
             return with_definitions(leader.state, workflow, own.label, own.old, own.new)
         return preview_label_move(leader.state, workflow, view.operation, self.label, self.version)
 
 
 class ApproveChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag=155):
-    """Whoever asks agrees. With the last one its status is `agreed`: then it may be carried out. Raises Forbidden,
-    Conflict."""
+    """Adds the caller's approval. After the last one, the status is `agreed` and the call may be executed.
+
+    Raises Forbidden or Conflict.
+    """
 
     asked_by = "any node"
     number: int
@@ -222,8 +232,10 @@ class ApproveChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag
 
 
 class ExpediteChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag=158):
-    """Whoever asked for it cannot wait. Its status is `agreed` then, and the agreement is due within a day. Raises
-    Forbidden, Conflict."""
+    """Lets the requester execute an urgent call before it is approved. Raises Forbidden or Conflict.
+
+    The status becomes `agreed`, and the approval is due within a day.
+    """
 
     asked_by = "any node"
     number: int
@@ -238,7 +250,7 @@ class ExpediteChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, ta
                 f"rq-{self.number} {'was carried out' if view.urgent else f'is {view.status}'} already"
             )
         _check_own(caller, view, "say that it is urgent")
-        if view.operation in RULE_OPERATIONS:  # nobody would be asked any more
+        if view.operation in RULE_OPERATIONS:  # the new rules could remove the need for approval
             raise Forbidden("rules change only when others have agreed, however urgent it is")
         rules = [required.rule for required in view.asked]
         urgent_s = leader.authorizer.urgent_s(caller.tenant, rules)
@@ -254,8 +266,11 @@ class ExpediteChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, ta
 
 
 class EndChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag=156):
-    """`refused` by somebody who could agree, `withdrawn` by whoever asked for it, `done` or `void` by the node that has
-    carried it out, or could not. Raises Forbidden, Conflict."""
+    """Ends a change request with a status. Raises Forbidden or Conflict.
+
+    An approver sets `refused`, and the requester sets `withdrawn`. The executing node sets `done`, or `void` if the
+    call failed.
+    """
 
     asked_by = "any node"
     number: int
@@ -264,7 +279,7 @@ class EndChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag=156
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ChangeRequestView:
         caller = require_caller()
-        is_from_node = self.status in ("done", "void")  # by a node: whatever the rules permit
+        is_from_node = self.status in ("done", "void")  # access rules do not apply to a node
         view = (_get_view if is_from_node else _get_visible_view)(leader, self.number)
         if in_doubt and view.status == self.status:
             return view
@@ -272,7 +287,7 @@ class EndChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag=156
             raise Forbidden(view.why_not)
         if self.status == "withdrawn":
             _check_own(caller, view, "withdraw it")
-        if self.status == "done":  # it has left nothing in the log that says so
+        if self.status == "done":  # the call wrote no command that records this
             if view.status == AGREED:
                 await leader.propose(c.ClaimChangeRequest(caller.tenant, self.number))
             return _get_view(leader, self.number)
@@ -285,7 +300,7 @@ class EndChangeRequestMutation(Mutation[ChangeRequestView], frozen=True, tag=156
 
 
 class GetApprovedChangeRequest(Query[ChangeRequestView], frozen=True, tag=3):
-    """A request that all have agreed to, to be carried out. Raises Conflict when it cannot be any more."""
+    """Returns an approved change request for execution. Raises Conflict if it can no longer be executed."""
 
     method = "engine.decisions"
     asked_by = "any node"
@@ -312,13 +327,14 @@ class GetApprovedChangeRequest(Query[ChangeRequestView], frozen=True, tag=3):
         caller = leader.authorizer.refresh_caller(request.caller)
         if caller is None:
             raise Conflict(f"{request.caller.subject}, who asked for this, is let in no more")
-        since = leader.cluster_clock.now() - request.at  # a login was as fresh as it was when they asked
+        # the login counts as being as fresh as it was at submission
+        since = leader.cluster_clock.now() - request.at
         caller = replace(caller, login_at=caller.login_at + since)
         return view_of(leader, self.number, replace(request, caller=caller))
 
 
 class RequireMoreApprovalsMutation(Mutation[ChangeRequestView], frozen=True, tag=159):
-    """On its way a call has met more rules that ask for an agreement. Raises Conflict."""
+    """Adds the approval rules that a call ran into while it was being executed. Raises Conflict."""
 
     asked_by = "any node"
     number: int
@@ -346,7 +362,7 @@ class RequireMoreApprovalsMutation(Mutation[ChangeRequestView], frozen=True, tag
 
 
 class StoreCallResponseMutation(Mutation[None], frozen=True, tag=161):
-    """What a call has answered, if this `carrier` has carried it out."""
+    """Stores the response of a call, if the attempt with this `carrier` id is the one that executed it."""
 
     asked_by = "any node"
     number: int
@@ -361,7 +377,7 @@ class StoreCallResponseMutation(Mutation[None], frozen=True, tag=161):
 
 
 class GetChangeRequestStatus(Query[str], frozen=True, tag=6):
-    """For the node that carries it out. Raises NotFound."""
+    """Returns the status of a change request to the node that executes it. Raises NotFound."""
 
     method = "engine.decisions"
     asked_by = "any node"
@@ -373,7 +389,7 @@ class GetChangeRequestStatus(Query[str], frozen=True, tag=6):
 
 
 class ReportLogin(Mutation[None], frozen=True, tag=160):
-    """A node has seen this login. Calls that wait keep it, where it says something else of who asked or agreed."""
+    """Reports the current claims of a login, and updates the open requests that this person submitted or approved."""
 
     asked_by = "any node"
     login: LoginClaims
@@ -384,13 +400,15 @@ class ReportLogin(Mutation[None], frozen=True, tag=160):
         for (tenant, number), before in leader.state.requests.logins_of(subject):
             now = logins.with_latest_claims(before)
             if replace(now, issued_at=before.issued_at) != before:
-                with suppress(Conflict, NotFound):  # it has ended meanwhile
+                with suppress(Conflict, NotFound):  # the request ended meanwhile
                     await leader.propose(c.RefreshRequestLogin(tenant, number, now), size=len(repr(now)))
 
 
 class ListUnexecutedChangeRequests(Query[list[tuple[str, int]]], frozen=True, tag=4):
-    """(tenant, number) of requests that all have agreed to, and that nobody has carried out: their node went away,
-    or whoever was to send them again."""
+    """Lists the (tenant, number) of approved change requests whose execution is overdue.
+
+    Either the executing node failed, or the requester did not send the call again.
+    """
 
     method = "engine.decisions"
 
@@ -404,13 +422,13 @@ class ListUnexecutedChangeRequests(Query[list[tuple[str, int]]], frozen=True, ta
         ]
 
 
-# ---- on the leader ---------------------------------------------------------------------------------------------------
+# ---- helpers -----------------------------------------------------------------------------------------------
 
 
 def _required_approvals(
     leader: Coordinator, tenant: str, rules: Iterable[str]
 ) -> tuple[RequiredApproval, ...]:
-    """What these rules ask for. Raises Conflict."""
+    """Return the approvals that the rules require. Raises Conflict if the rules have changed."""
     required = []
     for rule in rules:
         agreement = leader.authorizer.approval_requirement(tenant, rule)
@@ -421,7 +439,7 @@ def _required_approvals(
 
 
 def _check_role_request_limits(leader: Coordinator, caller: Caller, size: int, now: float) -> None:
-    """Every guest may ask for a role, and is not to take all the room of their tenant by that."""
+    """Limit the size and number of role requests, so that a guest cannot use up the tenant's capacity."""
     if size > ROLE_BYTES_MAX:
         raise TooLarge(f"a request for a role has {size} bytes (limit: role_bytes_max={ROLE_BYTES_MAX})")
     own = sum(
@@ -449,7 +467,7 @@ def _get_visible_view(leader: Coordinator, number: int) -> ChangeRequestView:
 
 
 def _audit_summary(view: ChangeRequestView) -> str:
-    """For the audit log, which has no other line with the request's number and what it is."""
+    """Describe a change request for the audit log, where no other record says what its number refers to."""
     return f"{view.operation} for {view.thing} by {view.caller.subject}"
 
 

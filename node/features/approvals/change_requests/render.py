@@ -1,4 +1,4 @@
-"""Calls that wait, and approvals, as the API shows them."""
+"""Renders change requests and approvals for the API, and encodes stored calls."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from node.features.approvals.change_requests.views import ChangeRequestView
 from node.language import codec
 
 RESPONSE_BYTES_MAX: Final = 16 * 1024
-"""Of what a call has answered, as it is kept for whoever sent it: every voter has it in memory."""
+"""The size limit for a response that is stored for the requester. Every voter holds it in memory."""
 _SHORT_CHARS_MAX: Final = 300
 
 
 def waiting_reply(view: ChangeRequestView) -> Reply:
-    """Where a call waits for others to agree."""
+    """Return the 202 response for a call that is waiting for approval."""
     document = {
         "waits_for": _waits_for(view),
         "request": f"rq-{view.number}",
@@ -32,14 +32,14 @@ def waiting_reply(view: ChangeRequestView) -> Reply:
 
 
 def encode_call_body(stored_call: CapturedCall) -> bytes:
-    """What of a call is sealed where values are: its body, with the headers that may have an event's attributes."""
+    """Encode a call's body, and any headers with event attributes, as a value that encryption at rest covers."""
     return codec.encode(
         [stored_call.body, list(map(list, stored_call.headers))] if stored_call.headers else stored_call.body
     )
 
 
 def decode_stored_call(view: ChangeRequestView) -> CapturedCall:
-    """As it came. Of one that has ended body and headers are gone."""
+    """Rebuild the original call. The body and headers of an ended request are no longer stored."""
     method, _, target = view.target.partition(" ")
     value: Any = codec.decode(view.body)
     body, headers = value if isinstance(value, list) else (value or b"", view.headers)
@@ -47,7 +47,7 @@ def decode_stored_call(view: ChangeRequestView) -> CapturedCall:
 
 
 def encode_response(reply: AnyReply) -> bytes:
-    """As a value. Of a big one the short fields are left, such as the id."""
+    """Encode a response as a value. A large response retains only its short fields, such as the id."""
     content = reply.body if isinstance(reply, Reply) else b""
     body, is_whole = _json_or_text(content), len(content) <= RESPONSE_BYTES_MAX
     if not is_whole:
@@ -63,7 +63,7 @@ def _waits_for(view: ChangeRequestView) -> list[str]:
 
 
 def request_object(view: ChangeRequestView, *, whole: bool) -> dict[str, Any]:
-    """`whole`: with what would be done."""
+    """Return the API view of a change request. `whole` adds the call, the previous state and the response."""
     document: dict[str, Any] = {
         "id": f"rq-{view.number}",
         "operation": view.operation,
@@ -100,7 +100,7 @@ def request_object(view: ChangeRequestView, *, whole: bool) -> dict[str, Any]:
 
 
 def move_object(move: LabelMovePreview) -> dict[str, Any]:
-    """What a call would do to a label."""
+    """Return the API view of a label move."""
     return {
         "label": move.label,
         "from_version": move.old or None,
@@ -111,7 +111,7 @@ def move_object(move: LabelMovePreview) -> dict[str, Any]:
 
 
 def approval_object(view: PendingApprovalView) -> dict[str, Any]:
-    """A step that whoever asks may decide."""
+    """Return the API view of a pending approval."""
     return {
         "execution_id": view.execution_id,
         "workflow_id": view.workflow_id,
@@ -130,12 +130,12 @@ def approval_object(view: PendingApprovalView) -> dict[str, Any]:
 
 
 def _json_or_text(body: Any) -> Any:
-    """As JSON where it is some, else as a text."""
+    """Parse a body as JSON if possible, and otherwise return it as text."""
     if not body:
         return None
     try:
         found = json.loads(body)
-        as_json(found)  # half of a surrogate pair can be read, and not written
+        as_json(found)  # a lone surrogate can be parsed, but not serialized
     except (ValueError, RecursionError):
         return body if isinstance(body, str) else bytes(body).decode("utf-8", "replace")
     return found

@@ -1,4 +1,4 @@
-"""A call that waits, as the leader shows it to somebody: whether it concerns them, and whether they may agree."""
+"""Builds a caller's view of a change request on the leader, including whether they may see and approve it."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ if TYPE_CHECKING:
 RULE_OPERATIONS: Final = ("putRules", "putClusterRules")
 _WORKFLOW_OPERATIONS: Final = ("registerWorkflow", "deleteWorkflow", "originalDelete")
 _EXTERNAL_LOGIN_METHODS: Final = frozenset({"jwt", "certificate"})
-"""Logins that nobody in the cluster can make."""
+"""Login methods whose credentials nobody in the cluster can create."""
 _NIL: Final = b"\xc0"
 
 
 class ChangeRequestView(Struct, frozen=True, array_like=True):
-    """A call that waits, or waited. `may_agree`: whoever asks; else `why_not` says why he may not."""
+    """An open or ended change request. `may_agree` says whether the caller may approve it, and `why_not` why not."""
 
     number: int
     operation: str
@@ -62,18 +62,18 @@ class ChangeRequestView(Struct, frozen=True, array_like=True):
     urgent: str
     may_agree: bool
     why_not: str
-    before: Plain = b""  # what the body would take the place of: a workflow, or the rules
+    before: Plain = b""  # the workflow or rules that the body would replace
     headers: tuple[tuple[str, str], ...] = ()
     is_sent_again: bool = False
-    answer: Value = _NIL  # of the call, for whoever has sent it
-    sees_before: bool = False  # it has not happened yet, and whoever asks may see what it would change
-    encrypted_body: Plain = msgspec.field(default=b"", name="sealed")  # see `Request`; marked.py opens it
+    answer: Value = _NIL  # the call's response, shown only to the requester
+    sees_before: bool = False  # not yet executed, and the caller may see what it would replace
+    encrypted_body: Plain = msgspec.field(default=b"", name="sealed")  # `classified_bodies.py` decrypts it
 
 
 def view_of(
     leader: Coordinator, number: int, request: ChangeRequest, *, in_list: bool = False
 ) -> ChangeRequestView:
-    """As whoever asks sees it."""
+    """Return a change request as the current caller sees it."""
     caller, now = require_caller(), leader.cluster_clock.now()
     is_expired = request.status == WAITING and now >= request.until and not request.urgent
     status = EXPIRED if is_expired else request.status
@@ -110,7 +110,7 @@ def view_of(
 
 
 def require_caller() -> Caller:
-    """Raises NotFound for the node itself."""
+    """Return the current caller. Raises NotFound if the node is acting on its own behalf."""
     caller = current_caller()
     if caller is None:
         raise NotFound("the node itself asks for no agreement")
@@ -118,7 +118,10 @@ def require_caller() -> Caller:
 
 
 def is_visible_to(leader: Coordinator, caller: Caller, view: ChangeRequestView) -> bool:
-    """Those who ask, who may agree or have, and who manage access, unless its workflow is not there for them."""
+    """Return whether the caller may see a change request.
+
+    Its requester and approvers may. So may those who manage access, unless its workflow is hidden from them.
+    """
     if (
         view.may_agree
         or is_same_person(caller, view.caller)
@@ -130,14 +133,17 @@ def is_visible_to(leader: Coordinator, caller: Caller, view: ChangeRequestView) 
 
 
 def is_same_person(caller: Caller, requester: Caller) -> bool:
-    """Is it the same person, whatever way they came?"""
+    """Return whether two callers are the same person, however they logged in."""
     return not _names(caller).isdisjoint(_names(requester))
 
 
 def rules_approvable_by(
     leader: Coordinator, caller: Caller, thing: str, required: Iterable[RequiredApproval]
 ) -> tuple[str, ...]:
-    """The rules among these that ask this caller. An admin for a time agrees to no role: it could last longer."""
+    """Return the rules for which the caller is an approver.
+
+    A temporary admin cannot approve a role grant, which could outlast their own.
+    """
     where = CLUSTER if _is_cluster_wide(thing) else TENANT
     return tuple(
         each.rule
@@ -148,7 +154,7 @@ def rules_approvable_by(
 
 
 def approval_by(leader: Coordinator, caller: Caller) -> ChangeApproval:
-    """Whoever would agree, as it is kept."""
+    """Return the record that would be stored if the caller approved."""
     names, is_inside = (
         tuple(sorted(_names(caller) | _token_creator_names(leader, caller))),
         caller.method not in _EXTERNAL_LOGIN_METHODS,
@@ -159,10 +165,10 @@ def approval_by(leader: Coordinator, caller: Caller) -> ChangeApproval:
 
 
 def lapsed_approvers(leader: Coordinator, view: ChangeRequestView) -> tuple[str, ...]:
-    """Who has agreed, and would not be asked any more: their token is gone, their group, or their role."""
+    """Return the approvers who no longer qualify, because they lost their token, group or role."""
 
     def is_still_valid(agreed: ChangeApproval) -> bool:
-        if agreed.login is None:  # nothing is known to look at again
+        if agreed.login is None:  # there is no stored login to check
             return True
         now = leader.authorizer.refresh_caller(agreed.login)
         return now is not None and set(agreed.rules) <= set(
@@ -173,7 +179,7 @@ def lapsed_approvers(leader: Coordinator, view: ChangeRequestView) -> tuple[str,
 
 
 def _why_cannot_approve(leader: Coordinator, caller: Caller, request: ChangeRequest) -> str:
-    """Why somebody may not agree; "": they may."""
+    """Return why the caller may not approve the request, or "" if they may."""
     if is_same_person(caller, request.caller):
         return "nobody agrees to their own call"
     new = approval_by(leader, caller)
@@ -192,21 +198,20 @@ def _why_cannot_approve(leader: Coordinator, caller: Caller, request: ChangeRequ
             f"{request.caller.subject} may make API tokens, and so could be two people: only logins from outside the "
             "cluster count (OpenID Connect, client certificates)"
         )
-    is_for_role = all(
-        required.rule == GRANTS_RULE for required in request.asked
-    )  # which an admin gives alone
+    # an admin can grant a role alone
+    is_for_role = all(required.rule == GRANTS_RULE for required in request.asked)
     if not is_for_role and not _token_creator_names(leader, request.caller).isdisjoint(new.names):
         return f"{request.caller.subject} is a token that you have made, or its maker yours: somebody else agrees"
     return ""
 
 
 def _names(caller: Caller) -> frozenset[str]:
-    """All by which somebody is known. Groups are no names."""
+    """Return all names of the caller, excluding groups."""
     return frozenset(name for name in names_of(caller) if not name.startswith("group:"))
 
 
 def _token_creator_names(leader: Coordinator, caller: Caller) -> frozenset[str]:
-    """The names of whoever has made this token, if it is one: they may have kept it."""
+    """Return the names of the person who created the caller's token, if any. They may still have a copy of it."""
     token = leader.authorizer.token_of(caller.subject)
     return (
         names_of_login(token.external_creator)
@@ -216,7 +221,7 @@ def _token_creator_names(leader: Coordinator, caller: Caller) -> frozenset[str]:
 
 
 def _is_cluster_wide(thing: str) -> bool:
-    """An admin of a tenant has no say there."""
+    """Return whether a resource belongs to the cluster, where tenant admins have no authority."""
     return thing == str(CLUSTER) or thing.startswith("queue ")
 
 
@@ -231,7 +236,7 @@ def _manages(leader: Coordinator, caller: Caller, thing: str) -> bool:
 
 
 def may_see_before(leader: Coordinator, caller: Caller, request: ChangeRequest) -> bool:
-    """Those who are asked to agree do, and whoever may read it anyway."""
+    """Return whether the caller may see what the call would replace, as an approver or through read access."""
     if rules_approvable_by(leader, caller, request.thing, request.asked):
         return True
     if request.operation in RULE_OPERATIONS or _is_cluster_wide(request.thing):
@@ -245,7 +250,10 @@ def may_see_before(leader: Coordinator, caller: Caller, request: ChangeRequest) 
 
 
 def _replaced_content(leader: Coordinator, request: ChangeRequest) -> bytes:
-    """The rules, or the live definition, that a call would replace. Of what was urgent the one before its own."""
+    """Return the rules or the live definition that a call would replace.
+
+    For an urgent call that was already executed, this is the definition that it replaced.
+    """
     state, tenant = leader.state, request.caller.tenant
     if request.operation in RULE_OPERATIONS:
         row = state.rights.texts.get(tenant if request.operation == "putRules" else ALL)
@@ -261,7 +269,7 @@ def _replaced_content(leader: Coordinator, request: ChangeRequest) -> bytes:
 
 
 def _live_before(workflow: StoredWorkflow, request: ChangeRequest) -> int:
-    """When this was asked for. 0: it was not there."""
+    """Return the version that was live when the request was submitted, or 0 if there was none."""
     if workflow.labels is not None and request.version:
         moves = [each for each in moves_since(workflow, request) if each.label == LIVE]
         return moves[0].old if moves else workflow.current.version

@@ -1,3 +1,3 @@
-"""What an approval asks people: hand it on, ask back, reply."""
+"""Conversations about an open approval: delegate it, ask its initiator for details, or reply. Start at `api.py`."""
 
 STABLE_ID = "asking"

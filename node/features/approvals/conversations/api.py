@@ -1,5 +1,7 @@
-"""/v1/executions/{id}/questions: what people do with a question short of answering. The answer is a signal; reading it
-is with the list of decisions."""
+"""Routes under /v1/executions/{id}/questions that act on an approval without deciding it.
+
+A decision is sent as a signal. The route that reads an approval is in node/features/approvals/change_requests/api.py.
+"""
 
 from __future__ import annotations
 
@@ -26,14 +28,14 @@ from node.language.v2.steps.approval_decisions import approver_chars_max
 TAG: Final = "decisions"
 
 message_chars_max: Final = 2000
-"""Of what somebody says about a question."""
+"""The maximum length of a message about an approval."""
 
 _APPROVAL_PATH: Final = "/v1/executions/{id}/questions/{step}"
 _MessageText = Annotated[str, Meta(max_length=message_chars_max)]
 
 
 class HandOnBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions/{id}/questions/{step}/hand-on`. `to`: one name, as `approvers` has them."""
+    """A delegation, for `POST /v1/executions/{id}/questions/{step}/hand-on`. `to` is one name, as in `approvers`."""
 
     to: Annotated[str, Meta(min_length=1, max_length=approver_chars_max)]
     text: _MessageText | None = None
@@ -42,7 +44,7 @@ class HandOnBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SaidBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions/{id}/questions/{step}/ask-back`, `/reply`."""
+    """A message, for `POST /v1/executions/{id}/questions/{step}/ask-back` and `/reply`."""
 
     text: _MessageText
     path: LoopPath = []
@@ -65,7 +67,7 @@ def _conversation_route(action: str, name: str, permission: Permission, body: ty
 
 @_conversation_route("hand-on", "handOnQuestion", Permission.OPERATE, HandOnBody)
 async def delegate(call: Call) -> AnyReply:
-    """Let somebody else answer a question that the caller may answer; where several decide, in the caller's place."""
+    """Delegate an approval that the caller may decide. With several approvers, the delegate acts for the caller."""
     fields = await call.read(HandOnBody)
     to = fields.to.strip()
     if not to or not to.isprintable():
@@ -75,13 +77,13 @@ async def delegate(call: Call) -> AnyReply:
 
 @_conversation_route("ask-back", "askBack", Permission.OPERATE, SaidBody)
 async def request_details(call: Call) -> AnyReply:
-    """Put a question to whoever has started the execution; the approval stays open."""
+    """Ask the person who started the execution for more information. The approval stays open."""
     return await _post_message(call, CLARIFICATION_REQUESTED, "", await call.read(SaidBody))
 
 
 @_conversation_route("reply", "replyToQuestion", Permission.START, SaidBody)
 async def reply(call: Call) -> AnyReply:
-    """Reply to what the caller, who has started the execution, was asked back."""
+    """Reply to an approver's request for information about an execution that the caller started."""
     return await _post_message(call, REPLIED, "", await call.read(SaidBody))
 
 

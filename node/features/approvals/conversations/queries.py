@@ -1,4 +1,4 @@
-"""What nodes ask the leader to do about an open question. Reading it is `node.api.questions.GetQuestion`."""
+"""The leader mutation for messages about an open approval. `GetApproval` reads the approval."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 
 class PostApprovalMessageMutation(Mutation[None], frozen=True, tag=39):
-    """Hand it on, ask back, or reply: `kind` is that of `asked.Talk`. Raises NotFound, Conflict, RequestInvalid."""
+    """Delegates an approval, requests information, or replies. `kind` is as in `Talk`.
+
+    Raises NotFound, Conflict or RequestInvalid.
+    """
 
     asked_by = "any node"
     execution_id: str

@@ -1,9 +1,10 @@
-"""/v1/links: addresses that steps make by `link("paid")`, for a payment service or a mail. Whoever has one sends this
-one signal to this one execution, and learns nothing. That of an approval with `"link": true` leads to its question
-(answering.py).
+"""Routes under /v1/links for the signed links that steps create with `link("paid")`.
 
-A GET decides nothing: mail scanners, previews in chats and browsers open addresses by themselves. It shows a page with
-a button, which posts.
+A link is given to a payment service or put in an email, for example. It sends one signal to one execution, and reveals
+nothing. The link of an approval with `"link": true` leads to the approval's page (`approval_page.py`).
+
+A GET never changes anything, because email scanners, chat previews and browsers open URLs automatically. It returns a
+page with a button that sends a POST.
 """
 
 from __future__ import annotations
@@ -42,9 +43,9 @@ TAG: Final = "links"
 TAG_ABOUT: Final = "Addresses by which others send a signal without a login"
 
 SENT_PER_S_MAX: Final = 10.0
-"""To one execution: its steps wait for a few, and each is an entry of the log."""
+"""The rate limit for signals to one execution. Its steps wait for only a few, and each is a log entry."""
 SHOWN_PER_S_MAX: Final = 100.0
-"""Pages of the questions of one execution, and the pictures on them."""
+"""The rate limit for the approval pages of one execution, including their images."""
 
 _PATH: Final = f"{PATH}/{{id}}/{{signal}}/{{token}}"
 
@@ -59,7 +60,7 @@ _PATH: Final = f"{PATH}/{{id}}/{{signal}}/{{token}}"
     problems=(404, 410, 429, 503),
 )
 async def show_link(call: Call) -> AnyReply:
-    """A page that posts to this address: with a question, or with a button. Nothing else happens by GET."""
+    """Show the page of a signed link, with an approval form or a button. A GET changes nothing."""
     try:
         claims = await _verify_link(call)
         if claims.path is not None:
@@ -91,10 +92,10 @@ async def show_link(call: Call) -> AnyReply:
     problems=(400, 403, 404, 408, 410, 413, 415, 422, 429, 503),
 )
 async def send_by_link(call: Call) -> AnyReply:
-    """Send the signal that the address is for; durable when it is answered.
+    """Send the signal of a signed link. The signal is durable once the response arrives.
 
-    Its value is the body, as of a web hook, or the fields of the query where there is none. The same one counts once.
-    The link of a question takes its answer, as JSON or as a form, once.
+    Its value is the body, read as for a webhook, or the query parameters if there is no body. Identical requests count
+    once. The link of an approval accepts one response, as JSON or as a form.
     """
     try:
         claims = await _verify_link(call)
@@ -117,7 +118,7 @@ async def send_by_link(call: Call) -> AnyReply:
 
 
 async def _verify_link(call: Call) -> LinkClaims:
-    """What the address holds. Raises NotFound for a wrong one."""
+    """Verify the link and return its claims. Raises NotFound if it is invalid."""
     id, signal, token = (call.parameters[name] for name in ("id", "signal", "token"))
     vault = call.node.vault
 
@@ -131,14 +132,14 @@ async def _verify_link(call: Call) -> LinkClaims:
     if claims is None:
         who = f"wrong addresses from {call.caller.address}"
         call.server.rate_limiter.take(who, FAILED_LOGINS_PER_S_MAX, limit="failed_logins_per_s_max")
-        await vault.catch_up(CLUSTER)  # the key may be younger than what is known here
+        await vault.catch_up(CLUSTER)  # the link may use a newer key than this node knows
         if (claims := read()) is None:
             raise NotFound("nothing is at this address")
     return claims
 
 
 async def _link_target(call: Call, claims: LinkClaims) -> SignedLinkTarget:
-    """Raises NotFound for an execution that is not kept any more."""
+    """Return what the link's execution currently accepts. Raises NotFound if it is no longer stored."""
     path = claims.round[1] if claims.round else None
     with acting_as(None):
         return await call.call_leader(
@@ -147,7 +148,10 @@ async def _link_target(call: Call, claims: LinkClaims) -> SignedLinkTarget:
 
 
 def _set_link_caller(call: Call, claims: LinkClaims, target: SignedLinkTarget | ApprovalRequestView) -> None:
-    """Whom the link of a marked execution went to is not said: no erasure reaches the audit log."""
+    """Make the link the current caller.
+
+    For an execution with classified data, the recipient is omitted, because the audit log cannot be erased.
+    """
     who = LINK if target.is_marked else claims.subject
     set_caller(
         Caller(who, target.tenant, "", LINK, call.caller.address, call.caller.request_id, wants_masks=True)
@@ -157,7 +161,7 @@ def _set_link_caller(call: Call, claims: LinkClaims, target: SignedLinkTarget | 
 async def _approval_for_link(
     call: Call, claims: LinkClaims, path: tuple[int, ...]
 ) -> ApprovalRequestView | None:
-    """None: it may yet be asked. Raises NotFound, and ApiError when it never will."""
+    """Return the link's approval, or None if it may still open. Raises NotFound, or ApiError if it never will."""
     view = await approval_page.find_approval(call, path)
     if view is None:
         with acting_as(None):
@@ -167,7 +171,7 @@ async def _approval_for_link(
         _set_link_caller(call, claims, target)
         if target.takes != "nothing":
             return None
-        view = await approval_page.find_approval(call, path)  # it may have begun to wait in between
+        view = await approval_page.find_approval(call, path)  # it may have opened meanwhile
         if view is None:
             raise _gone()
     _set_link_caller(call, claims, view)
@@ -187,7 +191,8 @@ async def _send(call: Call, claims: LinkClaims) -> None:
         signed = (
             f"id {delivery.id}".encode() if delivery.id is not None else b"%b?%b" % (body, query.encode())
         )
-        return payload, hmac.digest(token.encode(), signed, "sha256").hex()[:32]  # tells nobody what was said
+        # a keyed hash does not reveal the body
+        return payload, hmac.digest(token.encode(), signed, "sha256").hex()[:32]
 
     try:
         payload, digest = await call.server.decode(len(body), read)
@@ -205,7 +210,7 @@ async def _send(call: Call, claims: LinkClaims) -> None:
 
 
 def _decision_from_form(value: Value) -> Value:
-    """A form has texts alone, and fields that were left empty."""
+    """Convert the strings of a form to a decision: parse `approved`, and drop an empty comment."""
     if type(value) is not dict:
         return value
     value = {name: each for name, each in value.items() if (name, each) != ("comment", "")}
@@ -214,7 +219,7 @@ def _decision_from_form(value: Value) -> Value:
 
 
 async def _public_error(call: Call, error: Conflict | RequestInvalid, claims: LinkClaims) -> ThaiyyalError:
-    """What a stranger may know of a refusal."""
+    """Convert the rejection of a signal to an error that is safe to show without a login."""
     code = error.detail_code if isinstance(error, RequestInvalid) else error.code
     if code == "decision_invalid":
         return ApiError(code, f"this takes a decision: {DECISION_FORMAT_HINT}")
@@ -244,7 +249,7 @@ def _try_later() -> ApiError:
 
 
 def _error_reply(call: Call, error: ThaiyyalError) -> Reply:
-    """As a stranger may see it: a page for a browser, a problem for a program."""
+    """Return an error page for a browser, or raise the error for an API client, without internal details."""
     if isinstance(error, NotFound):
         error = ApiError("not_found", "nothing is at this address", what_to_do="Ask for a new one.")
     elif isinstance(error, Overloaded):

@@ -1,7 +1,7 @@
-"""The link of one question: its page, and the answer that is posted to it.
+"""Serves the page for the signed link of an approval, and accepts the response that is posted to it.
 
-Whoever has it learns what the question shows while it is open, and afterwards its title and who has decided what.
-Nothing else of the execution is told: not who else may answer, and not what they have said to each other.
+While the approval is open, the link reveals its content. Afterwards it reveals only the title, the outcome and who
+decided. It reveals nothing else about the execution, including the other approvers and their messages.
 """
 
 from __future__ import annotations
@@ -48,12 +48,12 @@ from node.values.json_references import with_json_references
 from node.values.references import object_of
 
 text_chars_max: Final = 200_000
-"""Of the text of a question, on its page."""
+"""The maximum length of an approval's text on its page."""
 _UNTITLED: Final = "Your decision"
 
 
 async def find_approval(call: Call, path: tuple[int, ...]) -> ApprovalRequestView | None:
-    """The question of the link that was called; None: it has not been asked. What it shows is still sealed."""
+    """Return the approval that the link refers to, or None if it has not opened. Its content is still encrypted."""
     opening = call.node.opening
     try:
         with acting_as(None):
@@ -70,7 +70,10 @@ async def find_approval(call: Call, path: tuple[int, ...]) -> ApprovalRequestVie
 
 
 def not_open_yet_reply(call: Call) -> Reply:
-    """The step that mails a link runs before the one that asks. Raises ApiError for a program that answers."""
+    """Return the page for an approval that has not opened yet. Raises ApiError for a POST from an API client.
+
+    This can happen because the step that emails the link runs before the approval step.
+    """
     is_post = call.request.method == "POST"
     if is_post and not pages.is_for_browser(call):
         text, advice = "this is not asked yet", "Send it again in a moment."
@@ -81,7 +84,7 @@ def not_open_yet_reply(call: Call) -> Reply:
 
 
 async def show_approval(call: Call, view: ApprovalRequestView) -> AnyReply:
-    """Its page, or one of its files."""
+    """Return the page of an approval, or one of its files."""
     if view.status != WAITING:
         return _closed_reply(call, view)
     if (place := call.request.rel_url.query.get("file")) is not None:
@@ -90,7 +93,7 @@ async def show_approval(call: Call, view: ApprovalRequestView) -> AnyReply:
 
 
 async def submit_response(call: Call, view: ApprovalRequestView) -> AnyReply:
-    """Take what is posted, or say what is wrong with it."""
+    """Submit the posted response, or report its validation errors."""
     if view.status != WAITING:
         return _closed_reply(call, view)
     spec = _form_spec(view)
@@ -100,7 +103,7 @@ async def submit_response(call: Call, view: ApprovalRequestView) -> AnyReply:
             await _send(call, view, response, form_data)
         except (Conflict, RequestInvalid) as error:
             now = await find_approval(call, view.path)
-            if now is None or now.status != WAITING:  # somebody else was faster
+            if now is None or now.status != WAITING:  # someone else decided first
                 return _closed_reply(call, now or view)
             if isinstance(error, RequestInvalid) and error.detail_code == "decision_invalid":
                 errors = {problem.path: problem.message for problem in error.problems}
@@ -124,7 +127,7 @@ def _form_spec(view: ApprovalRequestView) -> ApprovalSpec:
 async def _read_submission(
     call: Call, view: ApprovalRequestView, spec: ApprovalSpec
 ) -> tuple[ApprovalFormData, dict[str, Value], dict[str, str]]:
-    """A form, JSON, or without a body the fields of the query: what is filled in, the answer, and its faults."""
+    """Read a form, JSON, or the query if there is no body. Return the form data, the response and its errors."""
     kind, controls = call.request.headers.get("Content-Type", ""), controls_of(spec)
     if media_type(kind) == "multipart/form-data":
         form_data = await read_multipart_form(call, (view.execution_id, view.step, view.path), controls)
@@ -155,9 +158,8 @@ async def _send(
         raise invalid_value("the body", str(error)) from None
     fields += [(codec.encode(name), file.reference.encoded()) for name, file in form_data.files.items()]
     payload = object_of(fields)
-    signed = (
-        f"{view.since} ".encode() + payload
-    )  # a retry asks anew, and the same answer is no repetition then
+    # after a retry reopens the approval, the same response is not a duplicate
+    signed = f"{view.since} ".encode() + payload
     digest = hmac.digest(call.parameters["token"].encode(), signed, "sha256").hex()[:32]
     await call.call_leader(
         SendSignalToStep(view.execution_id, view.signal, payload, f"link/{digest}", view.step, view.path)
@@ -194,10 +196,10 @@ def _confirmation_reply(call: Call, view: ApprovalRequestView, response: dict[st
 
 
 def _closed_reply(call: Call, view: ApprovalRequestView) -> Reply:
-    """Raises ApiError for a program."""
+    """Return the page for a closed approval. Raises ApiError for an API client."""
     heading, text = "This is over", "nobody waits for an answer any more"
     outcome = codec.decode(with_json_references(view.outcome))
-    if view.status == DECIDED and type(outcome) is dict:  # `skip` may have given any value
+    if view.status == DECIDED and type(outcome) is dict:  # `skip` can set any value
         heading, text = (
             "This is decided",
             f"{_display_name(str(outcome.get('by')))} {_describe_outcome(outcome)}",
@@ -212,7 +214,7 @@ def _closed_reply(call: Call, view: ApprovalRequestView) -> Reply:
 
 
 def _title(view: ApprovalRequestView) -> str:
-    """A marked one is shown with the open question alone."""
+    """Return the title, or "" if it is classified. Such a title is shown only while the approval is open."""
     return "" if may_contain_classified(view.title) else str(codec.decode(view.title) or "")
 
 
@@ -223,7 +225,7 @@ def _describe_outcome(outcome: dict[str, Value]) -> str:
 
 
 def _display_name(subject: str) -> str:
-    """Of a login its name."""
+    """Return the readable name of a login or of a link's recipient."""
     kind, _, name = subject.partition(" (")
     if kind == "link":
         return f"{name[:-1]}, by link," if name else "somebody, by link,"

@@ -1,4 +1,4 @@
-"""The values that a question shows, read from the payload store where they are big, and the files in them."""
+"""Reads the values that an approval shows, loading large ones from the payload store, and serves their files."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from node.values.json_references import has_json_references, with_json_reference
 from node.values.references import CHUNK_BYTES, PAYLOAD_BYTES_MAX
 
 read_bytes_max: Final = 2 * PAYLOAD_BYTES_MAX
-"""Out of the store for one request. Of what is beyond the page has the size alone."""
+"""The maximum number of payload bytes read for one request. For further payloads, the page shows only the size."""
 _FILE_POSITION: Final = re.compile(r"([0-9]{1,3})\.([0-9]{1,3})", re.ASCII)
 
 
 async def decrypt_shown_values(call: Call, values: list[bytes]) -> list[bytes]:
-    """Of what the question shows: a link opens this, with a record, and gets masks for all else."""
+    """Decrypt values that the approval shows. The read is audited, and all other values stay masked for a link."""
     caller = current_caller()
     assert caller is not None, "it acts by the link"
     with acting_as(replace(caller, wants_masks=False)):
@@ -37,19 +37,21 @@ async def decrypt_shown_values(call: Call, values: list[bytes]) -> list[bytes]:
 
 
 class ApprovalValueReader:
-    """For one request."""
+    """Reads the values of an approval for one request."""
 
     def __init__(self, call: Call, view: ApprovalRequestView) -> None:
         self._call, self._view = call, view
         self._bytes_left = read_bytes_max
 
     async def render(self, place: int) -> RenderedValue:
-        """One of its values."""
+        """Render the value at index `place`."""
         return RenderedValue(place, self._view.names[place], await self.value(self._view.values[place]))
 
     async def value(self, encoded: bytes) -> Value:
-        """With what it only names; what somebody has written to look like a name stays as it is. Raises
-        Overloaded, Unavailable."""
+        """Decrypt and decode a value, and load its payloads. Raises Overloaded or Unavailable.
+
+        User data that only looks like a payload reference is left unchanged.
+        """
         [encoded] = await decrypt_shown_values(self._call, [with_json_references(encoded)])
         value = await self._call.server.decode(len(encoded), lambda: codec.decode(encoded))
         return await self._resolve_references(value) if has_json_references(encoded) else value
@@ -79,24 +81,25 @@ class ApprovalValueReader:
 
 
 async def file_reply(call: Call, view: ApprovalRequestView, place: str) -> StreamReply:
-    """`place`: as `Shown` has it in addresses. Raises NotFound."""
+    """Stream a file of the approval. `place` is its position in the URLs of `RenderedValue`. Raises NotFound."""
     found = _FILE_POSITION.fullmatch(place)
     is_value = found is not None and int(found[1]) < len(view.values)
     files = (await ApprovalValueReader(call, view).render(int(found[1]))).files if found and is_value else []
     if found is None or int(found[2]) >= len(files):
         raise NotFound("the question has no such file")
     file = files[int(found[2])]
-    # An <img> shows it all the same. It is never a page: whoever made the file would speak for this server.
+    # Always an attachment, because a file shown as a page would run in this server's origin. An <img> still displays
+    # it.
     disposition = f"attachment; filename*=UTF-8''{quote(file.name or 'file', safe='', errors='replace')}"
     headers = {"Content-Disposition": disposition, "Content-Security-Policy": "sandbox; default-src 'none'"}
     pieces = _chunks(call.server.singleton(PayloadTransferLimits), file)
-    await anext(pieces)  # too many at once are told so by a status
+    await anext(pieces)  # raises now, with an error status, if there are too many downloads
     kind = image_type(file) or "application/octet-stream"
     return StreamReply(pieces, content_type=kind, headers=header_lines(headers))
 
 
 async def _chunks(transfers: PayloadTransferLimits, file: Bytes) -> AsyncIterator[bytes]:
-    """The first one is empty."""
+    """Yield a file in chunks. The first is empty, and only acquires the download slot."""
     with transfers.downloads.reserve():
         yield b""
         for at in range(0, len(file.data), CHUNK_BYTES // 4):

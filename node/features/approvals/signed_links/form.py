@@ -1,4 +1,4 @@
-"""The form of a question as HTML, and the answer in the texts that a browser sends of it. Pure."""
+"""Renders the form of an approval as HTML, and parses what a browser submits. No I/O."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _TYPE_ERRORS: Final = {
 
 
 class UploadedFormFile(NamedTuple):
-    """A file of an answer, which lies in the payload store. `proof`: by which a later post names it."""
+    """An uploaded file in the payload store. `proof` is the signed token by which a later POST refers to it."""
 
     reference: PayloadReference
     name: str
@@ -45,19 +45,19 @@ class UploadedFormFile(NamedTuple):
 
 @dataclass
 class ApprovalFormData:
-    """What was posted: `texts` by the names of controls; `files`, and `faults` with them, by those of fields."""
+    """The data of a form: `texts` by control name, and `files` and their `errors` by field name."""
 
     texts: dict[str, list[str]] = field(default_factory=dict)
     files: dict[str, UploadedFormFile] = field(default_factory=dict)
     errors: dict[str, str] = field(default_factory=dict)
 
     def text(self, control: str) -> str:
-        """Empty if there is none."""
+        """Return the last text of a control, or "" if it has none."""
         return self.texts.get(control, [""])[-1]
 
 
 class FormControl(NamedTuple):
-    """A field as the page has it. `name`: its own, where browsers send that unchanged."""
+    """The HTML control for a form field. `name` is the field's name, if browsers can submit that unchanged."""
 
     id: str
     name: str
@@ -66,27 +66,27 @@ class FormControl(NamedTuple):
 
     @property
     def label(self) -> str:
-        """For people."""
+        """The label that the user sees."""
         return self.spec.title or humanize_name(self.spec.name)
 
     @property
     def zone(self) -> str:
-        """The name of the control for the zone of a time."""
+        """The name of the time zone control of a datetime field."""
         return f"zone:{self.id}"
 
     @property
     def previous_file(self) -> str:
-        """And of that for a file that was sent before."""
+        """The name of the checkbox that reuses a previously uploaded file."""
         return f"kept:{self.id}"
 
 
 def humanize_name(name: str) -> str:
-    """`Store credit` of `store_credit`."""
+    """Convert a name such as `store_credit` to `Store credit`."""
     return name[:1].upper() + name[1:].replace("_", " ")
 
 
 def controls_of(approval_spec: ApprovalSpec) -> list[FormControl]:
-    """Those of the form, and a comment, which every answer may have."""
+    """Return the controls of the form, plus the comment that every response may have."""
     fields = [(each.spec, each.required_when) for each in approval_spec.form.values()]
     fields += [] if "comment" in approval_spec.form else [(_COMMENT, ())]
     return [
@@ -98,7 +98,7 @@ def controls_of(approval_spec: ApprovalSpec) -> list[FormControl]:
 
 
 def _buttons(approval_spec: ApprovalSpec) -> dict[str, tuple[str, dict[str, str]]]:
-    """Label and attributes by port. Named choices look alike: none of them is advised."""
+    """Return each button's label and attributes by port. Named choices look alike, so that none is suggested."""
     if approval_spec.choices:
         return {
             port: (humanize_name(port), {"name": CHOICE, "value": port}) for port in approval_spec.choices
@@ -109,13 +109,13 @@ def _buttons(approval_spec: ApprovalSpec) -> dict[str, tuple[str, dict[str, str]
     }
 
 
-# ---- reading ---------------------------------------------------------------------------------------------------
+# ---- parsing -----------------------------------------------------------------------------------------------
 
 
 def parse_response(
     approval_spec: ApprovalSpec, form_data: ApprovalFormData
 ) -> tuple[dict[str, Value], dict[str, str]]:
-    """The answer without its files, and what is wrong with it by the names of its fields: "must be …"."""
+    """Return the response without its files, and the validation errors ("must be …") by field name."""
     response: dict[str, Value] = {}
     errors = dict(form_data.errors)
     if approval_spec.choices:
@@ -139,10 +139,10 @@ def parse_response(
 
 
 def _value_of(control: FormControl, form_data: ApprovalFormData) -> Value:
-    """None: it was left empty. Raises ValueError for what is not of its type."""
+    """Parse the value of a control, or return None if it is empty. Raises ValueError for the wrong type."""
     spec, text = control.spec, form_data.text(control.name).replace("\r\n", "\n")
     offered = {_as_text(choice): choice for choice in spec.choices}
-    if spec.type == "array" and offered:  # none is ticked: that is an answer, too, where some were at first
+    if spec.type == "array" and offered:  # if the default checks some boxes, checking none is a value too
         ticked = [offered.get(each, each) for each in form_data.texts.get(control.name, [])]
         return ticked if ticked or spec.default else None
     if not text.strip():
@@ -188,11 +188,11 @@ def _as_text(value: Value) -> str:
     return json_form(value) if text is None else text
 
 
-# ---- writing ---------------------------------------------------------------------------------------------------
+# ---- rendering ---------------------------------------------------------------------------------------------
 
 
 def initial_form_data(approval_spec: ApprovalSpec) -> ApprovalFormData:
-    """With the defaults in it."""
+    """Return form data that has the default values."""
     texts: dict[str, list[str]] = {}
     for control in controls_of(approval_spec):
         spec, default = control.spec, control.spec.default
@@ -209,7 +209,7 @@ def initial_form_data(approval_spec: ApprovalSpec) -> ApprovalFormData:
 
 
 def form_html(approval_spec: ApprovalSpec, form_data: ApprovalFormData, errors: Mapping[str, str]) -> str:
-    """It posts to the address of its page."""
+    """Render the form, which posts to the URL of its page."""
     controls, buttons = controls_of(approval_spec), _buttons(approval_spec)
     first = next((control for control in controls if control.spec.name in errors), None)
     labels = {port: label for port, (label, _) in buttons.items()}
@@ -218,7 +218,7 @@ def form_html(approval_spec: ApprovalSpec, form_data: ApprovalFormData, errors: 
     ]
     has_files = any(control.spec.type == "bytes" for control in controls)
     parts = [
-        "<button disabled hidden></button>",  # Enter in a field presses the first button: it decides nothing
+        "<button disabled hidden></button>",  # Enter presses the first button, which must not decide anything
         *fields,
         tag(
             "div",
@@ -230,7 +230,7 @@ def form_html(approval_spec: ApprovalSpec, form_data: ApprovalFormData, errors: 
 
 
 def errors_html(approval_spec: ApprovalSpec, errors: Mapping[str, str]) -> str:
-    """Above the question: that nothing was decided, and the way to each field that is wrong."""
+    """Render the error summary, which says that nothing was decided and links to each invalid field."""
     if not errors:
         return ""
     controls = {control.spec.name: control for control in controls_of(approval_spec)}
@@ -296,9 +296,8 @@ def _control(control: FormControl, form_data: ApprovalFormData, attributes: Mapp
         )
         return tag("input", {"type": "datetime-local", "value": text, **attributes}) + zones
     if spec.format == "lines" or spec.type in ("array", "object") or "\n" in text:
-        return tag(
-            "textarea", {"rows": "3", "dir": "auto", **attributes}, "\n" + escape(text)
-        )  # the first is not shown
+        # browsers drop the first newline
+        return tag("textarea", {"rows": "3", "dir": "auto", **attributes}, "\n" + escape(text))
     kind = {"inputmode": "decimal"} if spec.type == "number" else {"dir": "auto"}
     return tag(
         "input", {"type": "date" if spec.format == "date" else "text", "value": text, **kind, **attributes}
@@ -320,6 +319,6 @@ def _select(attributes: Mapping[str, str | bool], options: Iterable[tuple[str, s
 
 @cache
 def _zones() -> Sequence[str]:
-    """Without a script nobody knows that of the reader. Those of places, and none of the old names."""
+    """Return UTC and the geographic time zones. Without a script, the page cannot detect the reader's zone."""
     areas = ("Africa/", "America/", "Asia/", "Atlantic/", "Australia/", "Europe/", "Indian/", "Pacific/")
     return ["UTC", *sorted(name for name in zone_names() if name.startswith(areas))]

@@ -1,4 +1,4 @@
-"""What browsers get: pages without a script. What a function here takes as a text it escapes; `body` is HTML."""
+"""HTML pages for signed links, without scripts. Text arguments are escaped, and `body` arguments are HTML."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _PAGE: Final = (
     '<link rel="icon" href="data:,"><title>{title}</title><style>{style}</style></head>\n'
     '<body><main><h1 dir="auto">{title}</h1>\n{body}\n</main></body></html>\n'
 )
-# The address is a right: no other host hears of it, and no other page has this one in a frame to have it clicked.
+# The URL is a credential. These headers stop it from leaking to other hosts, and prevent clickjacking.
 _HEADERS: Final = (
     b"Content-Security-Policy: default-src 'none'; style-src 'unsafe-inline'; img-src 'self' data:; "
     b"form-action 'self'; base-uri 'none'; frame-ancestors 'none'\r\n"
@@ -27,7 +27,7 @@ _HEADERS: Final = (
 
 
 def page(title: str, body: str, *, status: int = 200, headers: bytes = b"") -> Reply:
-    """With a heading."""
+    """Return a page with a heading and a body."""
     text = _PAGE.format(title=escape(title), style=_style(), body=body).encode("utf-8", "replace")
     return Reply(text, status=status, content_type="text/html; charset=utf-8", headers=_HEADERS + headers)
 
@@ -38,17 +38,17 @@ def _style() -> str:
 
 
 def message_page(title: str, *texts: str, status: int = 200, headers: bytes = b"") -> Reply:
-    """A page that only says something."""
+    """Return a page that only shows a message."""
     return page(title, "".join(map(paragraph, texts)), status=status, headers=headers)
 
 
 def paragraph(text: str) -> str:
-    """With the lines that it has."""
+    """Render a paragraph, preserving its line breaks."""
     return f'<p class="prose" dir="auto">{escape(text)}</p>' if text else ""
 
 
 def tag(name: str, attributes: Mapping[str, str | bool], body: str | None = None) -> str:
-    """An element; one without a `body` has no end. An attribute that is False is left out."""
+    """Render an element. Without a `body` it has no end tag. Attributes that are False are omitted."""
     rendered = "".join(
         f" {key}" if value is True else f' {key}="{escape(value)}"'
         for key, value in attributes.items()
@@ -58,21 +58,21 @@ def tag(name: str, attributes: Mapping[str, str | bool], body: str | None = None
 
 
 def is_for_browser(call: Call) -> bool:
-    """Others get JSON."""
+    """Return whether the client accepts HTML. Other clients get JSON."""
     return any(name == "text/html" for name, _ in parse_accept_header(call.request.headers.get("Accept", "")))
 
 
-# These two show nothing of the execution, and post to the address of their page, with its query.
+# The next two pages reveal nothing about the execution. They post to their own URL, including its query.
 
 
 def signal_page() -> Reply:
-    """Of a signal."""
+    """Return the page with the button that sends a signal."""
     form = '<form method="post"><div class="choices"><button class="primary">Continue</button></div></form>'
     return page("Continue", paragraph("Nothing has happened yet. Press the button to go on.") + form)
 
 
 def decision_page() -> Reply:
-    """Of the signal of a plain approval."""
+    """Return the page with the Approve and Reject buttons of a plain approval."""
     form = (
         '<form method="post"><div class="field"><label for="comment">Comment</label>'
         '<textarea id="comment" name="comment" rows="3" maxlength="2000"></textarea></div>\n'

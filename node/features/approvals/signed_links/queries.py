@@ -1,4 +1,4 @@
-"""What is asked about an execution by whoever has an address of it."""
+"""Leader queries about the execution that a signed link points to."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ AcceptedInput = Literal["value", "decision", "login", "nothing"]
 
 
 class SignedLinkTarget(Struct, frozen=True, array_like=True):
-    """`takes`: any value, a decision about an approval, one that takes a login, or nothing any more."""
+    """The state of a signed link's target.
+
+    `takes` says what it accepts: any value, an approval decision, a decision only after a login, or nothing any more.
+    """
 
     tenant: str
     takes: AcceptedInput
@@ -31,7 +34,7 @@ class SignedLinkTarget(Struct, frozen=True, array_like=True):
 
 
 class GetSignalLinkTarget(Query[SignedLinkTarget], frozen=True):
-    """For the node itself, which has seen that the address is right. Raises NotFound."""
+    """Returns the target of a signal link, for a node that has verified the link. Raises NotFound."""
 
     method = "engine.linked"
     asked_by = "any node"
@@ -49,7 +52,7 @@ class GetSignalLinkTarget(Query[SignedLinkTarget], frozen=True):
 
 
 class GetApprovalLinkTarget(Query[SignedLinkTarget], frozen=True):
-    """The same for the link of a question: `decision` while its step may yet come to ask for this item."""
+    """Returns the target of an approval link. It takes a `decision` while the step may still open at this path."""
 
     method = "engine.asker"
     asked_by = "any node"
@@ -63,7 +66,8 @@ class GetApprovalLinkTarget(Query[SignedLinkTarget], frozen=True):
         if x.status or x.ending or each is None:
             return SignedLinkTarget(x.tenant, "nothing", bool(x.key_rows))
         program = leader.state.definitions[x.plan].program
-        scope = scope_at(x, program, each.segment, self.path)  # its link was made in it: None is over
+        # the link was created in this scope, so None means that it ended
+        scope = scope_at(x, program, each.segment, self.path)
         may_open = scope is not None and may_still_wait_in(scope, program, each.segment)
         return SignedLinkTarget(x.tenant, "decision" if may_open else "nothing", bool(x.key_rows))
 
@@ -71,14 +75,14 @@ class GetApprovalLinkTarget(Query[SignedLinkTarget], frozen=True):
 def _accepted_input(
     leader: Coordinator, x: Execution, signal: str, path: tuple[int, ...] | None
 ) -> AcceptedInput:
-    """By the steps that wait now, else by those that may yet. Whom an approval names in the end, and whether nobody, is
-    not known before it waits: until then it is a decision."""
+    """Return what a signal link accepts, based on the waiting steps, or else on those that may still wait.
+
+    Computed approvers are unknown until the approval opens. Until then, the link accepts a decision.
+    """
     program = leader.state.definitions[x.plan].program
     awaited = leader.signals.awaited(x.plan) or ()
-    form_segments = {
-        each.segment for each in awaited if each.asks is not None
-    }  # these have links of their own
-    found: list[bool | None] = []  # of each approval whether it takes a login; None: no approval
+    form_segments = {each.segment for each in awaited if each.asks is not None}  # these have their own links
+    found: list[bool | None] = []  # for each step, whether it needs a login; None if it is not an approval
 
     def needs_path(segment: int) -> bool:
         return (

@@ -1,4 +1,4 @@
-"""What the links of a question have put into the store through this node, and is still kept there."""
+"""Limits the files that the signed links of one approval upload through this node."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from typing import Final
 from node.features.approvals.signed_links.value_html import size_text
 
 UPLOAD_TTL_S: Final = 3600.0
-"""A file of an answer that was not taken lies in the store so long."""
+"""The time for which an uploaded file is stored if its response is not accepted."""
 held_bytes_max: Final = 256 * 1024 * 1024
 held_files_max: Final = 100
-"""Of one question, within KEPT_S."""
+"""The maximum number of files for one approval within UPLOAD_TTL_S."""
 
 
 class LinkUploadQuota:
-    """When each file came, and its size, by questions: first that which has had none for the longest time."""
+    """Tracks the time and size of each upload by approval, least recently used approval first."""
 
     def __init__(self) -> None:
         self._files: OrderedDict[Hashable, list[tuple[float, int]]] = OrderedDict()
 
     def reserve(self, approval: Hashable, size: int, now: float) -> str:
-        """Count a file. Else its fault: why there is no room for it."""
+        """Count a file against the quota and return "", or return an error message if it does not fit."""
         while self._files and next(iter(self._files.values()))[-1][0] <= now - UPLOAD_TTL_S:
             self._files.popitem(last=False)
         files = [each for each in self._files.get(approval, ()) if each[0] > now - UPLOAD_TTL_S]

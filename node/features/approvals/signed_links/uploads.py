@@ -1,7 +1,7 @@
-"""A form with files, as it comes: each file goes through the disk into the payload store.
+"""Reads a multipart form as it arrives, spooling each file through the disk into the payload store.
 
-Browsers do not fill in a file again. So the page that tells of a wrong answer names those that are stored, each with a
-proof that it came by this link: whoever has a link names nothing else in the store.
+Browsers do not refill file inputs. A page with validation errors therefore lists the stored files, each with a signed
+proof that it was uploaded through this link. The holder of a link cannot refer to any other payload.
 """
 
 from __future__ import annotations
@@ -39,16 +39,16 @@ from node.values.encryption import Encryptor
 from node.values.references import CHUNK_BYTES, PAYLOAD_BYTES_MAX, REFERENCE_BYTES, reference_of
 
 answer_bytes_max: Final = 1024 * 1024 * 1024
-"""All that is read of one post. A file that is too big is read to its end, so that the form comes back."""
+"""The size limit of one POST. Within it, an oversized file is read to its end, so that the form can be returned."""
 answer_parts_max: Final = 5000
-"""Each box that is ticked is one."""
+"""The maximum number of parts in a form. Each checked box is one part."""
 _LABEL_CHARS_MAX: Final = 255
 
 
 async def read_multipart_form(
     call: Call, approval: Hashable, controls: list[FormControl]
 ) -> ApprovalFormData:
-    """Of a body in multipart/form-data. Raises ApiError, Overloaded."""
+    """Read a multipart/form-data body. Raises ApiError or Overloaded."""
     request = call.request
     refuse_encoding(request)
     if (request.content_length or 0) > answer_bytes_max:
@@ -61,13 +61,13 @@ async def read_multipart_form(
         except TimeoutError:
             text = f"the body did not arrive within {UPLOAD_S_MAX:g} s (limit: UPLOAD_S_MAX)"
             raise ApiError("request_timeout", text) from None
-        # aiohttp has assertions for a form that breaks off
+        # aiohttp raises AssertionError for a truncated form
         except (ValueError, AssertionError, RuntimeError, HttpProcessingError, web.RequestPayloadError):
             raise ApiError("malformed_http", "the body is no form, or it breaks off") from None
 
 
 def restore_previous_files(call: Call, controls: list[FormControl], form_data: ApprovalFormData) -> None:
-    """Files that were sent before count where no other has come."""
+    """Add the previously uploaded files to the form data, for fields that have no new file."""
     for control in controls:
         proof, name = form_data.text(control.previous_file), control.spec.name
         if not proof or name in form_data.files or name in form_data.errors:
@@ -83,7 +83,7 @@ def restore_previous_files(call: Call, controls: list[FormControl], form_data: A
 
 
 async def drop_expired(call: Call, tenant: str, form_data: ApprovalFormData) -> dict[str, str]:
-    """Forget files that the store has let go since an earlier post; the faults of their fields."""
+    """Remove the files that have expired since an earlier POST, and return an error for each of their fields."""
     errors = {}
     for name, file in list(form_data.files.items()):
         try:
@@ -102,7 +102,7 @@ def _proof(call: Call, file_info: str) -> str:
 
 
 class _MultipartReader:
-    """One post."""
+    """Reads the body of one POST."""
 
     def __init__(self, call: Call, approval: Hashable, controls: list[FormControl]) -> None:
         self._call = call
@@ -150,7 +150,7 @@ class _MultipartReader:
         name, kind = _file_name_and_type(part.filename or "", part.headers)
         with spool_files(node.payloads.spool, 2) as (body, value):
             size = await self._write_to_disk(part, body)
-            if not size and not name:  # none was chosen
+            if not size and not name:  # no file was chosen
                 return
             head = codec.encode_bytes_header(min(size, PAYLOAD_BYTES_MAX), kind or None, name or None)
             if size + len(head) > PAYLOAD_BYTES_MAX:
@@ -175,7 +175,7 @@ class _MultipartReader:
         self._form_data.files[field] = UploadedFormFile(reference, name, proof)
 
     async def _encryptor(self) -> Encryptor | None:
-        """With the classes of the step that asks: no plain copy of a file is stored first."""
+        """Return the encryptor for the approval step's data classes, so that no plaintext payload is stored first."""
         call, opening, tenant = self._call, self._call.node.opening, callers_tenant()
         if opening.may_have_marks(tenant, or_unheard=True):
             with acting_as(None):
@@ -187,7 +187,7 @@ class _MultipartReader:
         return await opening.encryptor_for_new()
 
     async def _write_to_disk(self, part: BodyPartReader, path: Path) -> int:
-        """Its size; the file has no more than a value may."""
+        """Write a part to a file, up to the size limit of a payload, and return the part's full size."""
         size = 0
         with path.open("wb") as file:
             async for piece in self._pieces(part):
@@ -198,7 +198,7 @@ class _MultipartReader:
 
 
 def _file_name_and_type(filename: str, headers: Mapping[str, str]) -> tuple[str, str]:
-    """Name and type. Browsers write `"` as a percent code, and some clients send folders along."""
+    """Return a file's name and media type. Browsers percent-encode `"`, and some clients include folders."""
     name = percent_decoded(filename.encode("utf-8", "replace")).decode("utf-8", "replace")
     kind = headers.get("Content-Type", "").encode("ascii", "replace").decode()
     return re.split(r"[/\\]", name)[-1][-_LABEL_CHARS_MAX:], kind[:_LABEL_CHARS_MAX]

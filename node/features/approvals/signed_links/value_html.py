@@ -1,4 +1,4 @@
-"""The values of a question as HTML, for somebody who need not know JSON. Pure."""
+"""Renders the values of an approval as HTML, for readers who do not know JSON. No I/O."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.features.approvals.signed_links.pages import tag
 from node.language.v2.expressions.operators import scalar_text
 from node.language.values import Bytes, Value, json_form
 
-# Of one value. What is beyond is left out, and the page says how much.
+# Limits for one value. The rest is omitted, and the page says how much.
 parts_max: Final = 2000
 chars_max: Final = 100_000
 files_max: Final = 20
@@ -28,20 +28,20 @@ _SVG: Final = "image/svg+xml"
 
 
 def image_type(file: Bytes) -> str | None:
-    """As what it can be shown, by how it begins: what a file says of itself may be wrong."""
+    """Return the image type of a file, or None. Except for SVG, the first bytes decide, not the declared type."""
     found = next((kind for kind, signature in _IMAGE_SIGNATURES if signature.match(file.data)), None)
     return found or (_SVG if (file.type or "").startswith(_SVG) else None)
 
 
 def size_text(size: int) -> str:
-    """`12 B`, `3.5 KiB`, `64.0 MiB`."""
+    """Format a size, such as `12 B`, `3.5 KiB` or `64.0 MiB`."""
     if size < 1024:
         return f"{size} B"
     return f"{size / 1024:.1f} KiB" if size < 1024**2 else f"{size / 1024**2:.1f} MiB"
 
 
 class RenderedValue:
-    """One value. `files` are those that `html` has, the first at `?file=PLACE.0`."""
+    """The HTML of one value. `files` are the files that `html` links to, the first at `?file=PLACE.0`."""
 
     def __init__(self, place: int, name: str, value: Value) -> None:
         self.files: list[Bytes] = []
@@ -112,7 +112,7 @@ class RenderedValue:
 
 
 def _columns_of(items: Sequence[Value]) -> list[str]:
-    """Of records that have few fields, and nothing below these; else none."""
+    """Return the table columns if the items are flat objects with few fields, and otherwise an empty list."""
     columns: dict[str, None] = {}
     for item in items[:parts_max]:
         if not isinstance(item, dict) or len(item) > _COLUMNS_MAX:

@@ -1,5 +1,6 @@
-"""Reports for auditors: what the audit log and the state show of a period, by the controls of a standard.
+"""Compliance reports: evidence from the audit log and cluster state, mapped to a standard's controls.
 
-Read checks.py first: the one table. of_log.py and of_state.py answer its checks, making.py drives them at the leader,
-report.py puts the answers together, and folder.py makes signed files of that.
+Start with `checks.py`, which defines all checks. `log_checks.py` and `state_checks.py` evaluate them, and
+`evidence_collector.py` runs both on the leader. `report.py` assembles the results, and `signed_files.py` turns a report
+into signed files.
 """

@@ -1,4 +1,4 @@
-"""/v1/compliance: reports for auditors."""
+"""The /v1/compliance routes, which generate reports for auditors."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ _PROBLEMS: Final = (400, 404, 409, 429, 503)
 
 @Route("GET /v1/compliance/standards", "listStandards", Permission.AUDIT, {200: "Standards"}, problems=(400,))
 async def list_standards(call: Call) -> AnyReply:
-    """The standards that there are reports for, and all checks with the controls that they speak to."""
+    """List the supported standards, and all checks with the controls that they map to."""
     call.query()
     standards = [{"id": id, "title": standard.title} for id, standard in STANDARDS.items()]
     checks = [
@@ -76,9 +76,9 @@ async def list_standards(call: Call) -> AnyReply:
     problems=_PROBLEMS,
 )
 async def get_report(call: Call) -> AnyReply:
-    """The checks of a period, each with its exceptions and their records.
+    """Get the compliance report for a period, with each check's exceptions and their audit records.
 
-    A request works on it for some seconds. While `report` is null, send the same one again: it goes on.
+    Each request works on the report for a few seconds. While `report` is null, repeat the request to continue.
     """
     return await _report_reply(call, "report", as_files=False)
 
@@ -92,9 +92,10 @@ async def get_report(call: Call) -> AnyReply:
     problems=_PROBLEMS,
 )
 async def export_report(call: Call) -> AnyReply:
-    """The same as signed files: `thaiyyal-node compliance verify` checks their folder offline.
+    """Export a compliance report as signed files.
 
-    While `files` is null, send the same request again.
+    While `files` is null, repeat the request. Use `thaiyyal-node compliance verify` to verify the folder of files
+    offline.
     """
     return await _report_reply(call, "files", as_files=True)
 
@@ -110,9 +111,8 @@ async def _report_reply(call: Call, name: str, *, as_files: bool) -> Reply:
     )
     if period.until <= period.since:
         raise invalid_query("to", f"{parameters['to']} is before the first day, {parameters['from']}")
-    if (
-        1 < call.node.level() < LEVEL
-    ):  # an earlier leader could not read the question; 1: none has told it yet
+    # An older leader cannot decode the query. Level 1 means not yet known.
+    if 1 < call.node.level() < LEVEL:
         raise Conflict(f"reports need feature level {LEVEL} of the cluster: upgrade all its members first")
     cluster = str(call.node.facts().get("cluster_id", ""))
     result = await call.call_leader(
@@ -147,7 +147,7 @@ def _visible_tenant(call: Call, parameters: QueryParameters) -> str | None:
     requested, caller = parameters.get("tenant"), call.caller
     if requested is not None and not TENANT_NAME.fullmatch(requested):
         raise invalid_query("tenant", "a tenant's name has letters, digits, '.', '_' and '-', at most 63")
-    if caller.everywhere and permits(caller, Permission.AUDIT):  # not by a role in this tenant
+    if caller.everywhere and permits(caller, Permission.AUDIT):  # A role in one tenant is not enough.
         return requested
     if requested not in (None, caller.tenant):
         raise ApiError("not_found", f"there is no tenant {requested!r} that you may see the records of")

@@ -1,7 +1,7 @@
-"""Which changes had a second person, as records tell. Pure.
+"""Determines from audit records which changes had four-eyes approval. Does no I/O.
 
-A call that has waited is carried out under the request id `rq-N`. Releases up to 0.22 also accepted that ID from a
-client, so it counts only with an `agree` of that number, for that operation of that caller, and once.
+An approved change request is executed with the request ID `rq-N`. Releases up to 0.22 also accepted that ID from a
+client. The ID therefore counts only once, and only with an `agree` record for the same number, operation and caller.
 """
 
 from __future__ import annotations
@@ -31,30 +31,33 @@ _OPERATIONS: Final = {
     "redriveDeadLetters": ("redriveDeadLetter",),
     "purgeDeadLetters": ("purgeDeadLetters", "purgeDeadLetter"),
 }
-"""That lead to a record, where it is not only the one of its name."""
+"""The API operations that can produce each audit action, where they are not just the operation of the same name."""
 _SEVERAL_RECORDS: Final = ("purgeDeadLetters ", "answerReview ")
 _KNOWN_MAX: Final = 100_000
-"""Numbers of requests; the oldest is forgotten. One is carried out within a day."""
+"""The number of change requests to track before the oldest is evicted. A request is executed within a day."""
 
 
 class ChangeRequestIndex:
-    """Calls of which some record has said what they are."""
+    """Tracks the change requests that audit records have described."""
 
     def __init__(self) -> None:
-        self._descriptions: dict[str, dict[str, str]] = {}  # rq-N -> tenant -> what it is
+        self._descriptions: dict[str, dict[str, str]] = {}  # rq-N -> tenant -> description
 
     def add(self, record: AuditRecord) -> None:
-        """From a record whose target is the request."""
+        """Track the change request that is the record's target."""
         self._descriptions.setdefault(record.target, {})[record.tenant] = record.about
         if len(self._descriptions) > _KNOWN_MAX:
             del self._descriptions[next(iter(self._descriptions))]
 
     def remove(self, record: AuditRecord) -> None:
-        """It has ended."""
+        """Stop tracking a change request that was closed."""
         self._descriptions.get(record.target, {}).pop(record.tenant, None)
 
     def match(self, change: AuditRecord) -> str | None:
-        """The tenant of the request that this change has carried out; None: it is none of these."""
+        """Return the tenant of the change request that this record executed, or None if there is no match.
+
+        The request is consumed, unless its operation produces several records.
+        """
         known = self._descriptions.get(change.request, {})
         for tenant, description in known.items():
             if change.tenant in (tenant, CLUSTER) and _matches_description(change, description):

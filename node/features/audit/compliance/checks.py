@@ -1,7 +1,7 @@
-"""The one table: what is checked, from what, and to which controls of which standard it speaks.
+"""Defines every compliance check, its source of evidence, and the controls that it maps to.
 
-A check says no more than its evidence shows; what a reader might take it to show beyond that is its `limit`. The
-numbers of days are ours, and the same in all reports.
+A check claims only what its evidence shows. Its `limit` states what a reader might wrongly infer. The thresholds in
+days are chosen by this project and are the same for all standards.
 """
 
 from __future__ import annotations
@@ -17,8 +17,11 @@ _CONTROLLER: Final = "whoever answers for the personal data"
 
 
 class ComplianceCheck(NamedTuple):
-    """`counts`: what it looks at. `of_cluster`: a tenant's report leaves it to the operator. `shown_by`: who has to
-    show it, where nothing here can."""
+    """The definition of one check.
+
+    `counts` names the items that it examines. If `of_cluster` is set, a tenant's report leaves the check to the
+    operator. `shown_by` names who must provide the evidence when the cluster cannot.
+    """
 
     id: str
     topic: str

@@ -1,4 +1,4 @@
-"""How much of a period the audit log has."""
+"""Determines how much of a reporting period the audit log covers."""
 
 from __future__ import annotations
 
@@ -19,18 +19,21 @@ from node.features.audit.compliance.log_checks import REVIEW_MS
 from node.features.audit.compliance.report import AuditLogCoverage, ReportPeriod
 
 SETTLED_MS: Final = 60_000
-"""So long after its end a period is over: no entry that was made in it is on its way any more."""
+"""The delay after which a period counts as over, because none of its entries can still be in flight."""
 _LOOKBACK_MS: Final = 400 * DAY_MS
-"""So far before a period the log is read, for what is known when it begins."""
+"""How far before a period the log is read, to establish the situation at its start."""
 _LISTED_GAPS_MAX: Final = 3
 ROLLBACKS: Final = {"restoreCluster": "restored from a backup", "recoverCluster": "recovered from one voter"}
-"""The chain goes on there without a gap in its numbers, whatever had followed the record before."""
+"""The actions that can lose records without leaving a gap in the record numbers."""
 
 
 class PeriodExtent(NamedTuple):
-    """The period has the records behind `after`, up to `last`; what is known before it begins behind `before`, at the
-    time `known_from`. `gaps` is the finding of `log-whole`. `next`: the first record behind the period, or `last`.
-    `lacks_before`: records of the quarter before it are gone."""
+    """The range of audit records for a reporting period.
+
+    The period's records follow `after` and end at `last`. The lookback follows record `before` and starts at the time
+    `known_from`. `gaps` is the finding of `log-whole`. `next` is the first record after the period, or `last` if there
+    is none. `lacks_before` means that records of the preceding quarter are missing.
+    """
 
     coverage: AuditLogCoverage
     before: int
@@ -47,7 +50,7 @@ class PeriodExtent(NamedTuple):
 async def find_period_extent(
     log: AuditLog, period: ReportPeriod, now: int, rollbacks: Sequence[AuditRecord] = ()
 ) -> PeriodExtent:
-    """`rollbacks`: those behind `after`, up to `next`. Raises Unavailable."""
+    """Locate a period in the log. `rollbacks` are those that follow `after`, up to `next`. Raises `Unavailable`."""
     head = await log.head()
     after, last = (min(each, head.number) for each in await log.between(period.since, period.until))
     before = min((await log.between(max(period.since - _LOOKBACK_MS, 0), period.until))[0], after)
@@ -56,7 +59,7 @@ async def find_period_extent(
     def exists(number: int) -> bool:
         return number > 0 and not any(first <= number <= end for first, end in gone)
 
-    # Where the last record before the period is gone, nobody knows that it was before.
+    # If the last record before the period is missing, it may actually have been in the period.
     lost = [(first, end) for first, end in gone if end >= max(after, 1) and first <= last]
     begins = period.since if exists(after) else await _time_after(log, after, last)
     is_over = now >= period.until + SETTLED_MS
@@ -100,6 +103,6 @@ def _describe_rollback(rollback: AuditRecord) -> str:
 
 
 async def _time_after(log: AuditLog, after: int, last: int) -> int | None:
-    """Of the first record behind this one that is not gone."""
+    """Return the time of the first surviving record that follows `after`."""
     texts = (await log.read(after, last)).texts if after < last else []
     return record_of(texts[0]).at if texts else None

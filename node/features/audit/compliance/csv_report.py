@@ -1,4 +1,4 @@
-"""A report as CSV. Names come from users, and an auditor opens these in a spreadsheet."""
+"""Renders a report as CSV files. Cells contain user input, so they are escaped against formula injection."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from typing import Final
 from node.features.audit.compliance.report import RESULTS, ComplianceReport
 
 _FORMULA: Final = re.compile(r"(^|[;\t\r\n])(?=[\s\"]*[=+\-@＝＋－＠])")
-"""Where a cell may begin with one: behind `;` too, at which the spreadsheets of half the world split a line."""
+"""Matches where a formula could start. That includes after `;`, the cell separator in many locales."""
 
 
 def render_csv_files(report: ComplianceReport) -> dict[str, str]:
-    """By the name of the file."""
+    """Return the content of each CSV file by name."""
     checks = report.checks
     results = {check.id: check.result for check in checks}
     tables = {
@@ -93,7 +93,7 @@ def _interventions(report: ComplianceReport) -> Iterable[Sequence[object]]:
 
 
 def _table(columns: str, rows: Iterable[Sequence[object]]) -> str:
-    """With the mark by which Excel knows UTF-8."""
+    """Return CSV text with a byte order mark, which Excel needs to detect UTF-8."""
     text = io.StringIO()
     writer = csv.writer(text)
     writer.writerow(columns.split())

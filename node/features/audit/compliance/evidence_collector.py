@@ -1,7 +1,7 @@
-"""Gathering what reports are made of, at the leader.
+"""Collects the evidence for compliance reports, on the leader.
 
-A year of records takes longer than a request may. So the work is done in small steps while somebody asks, and stays
-where it is between their requests; nothing runs for a client that has gone. Another leader begins anew.
+Reading a year of records takes longer than one request may. The work therefore runs in small steps during requests and
+pauses between them, so nothing runs for a client that has left. A new leader starts from scratch.
 """
 
 from __future__ import annotations
@@ -37,18 +37,18 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 WORK_S: Final = 3.0
-"""For one request; a call between nodes may take 15 s."""
+"""The working time per request. A call between nodes may take up to 15 s."""
 under_way_max: Final = 4
-"""Periods at once, of one tenant or of the cluster; further ones are refused."""
+"""The limit on periods in progress for one tenant, or for the cluster. Further ones are refused."""
 running_total_max: Final = 16
 _ABANDON_AFTER_S: Final = 60.0
-"""What nobody has asked for so long is given up."""
-_SLICE: Final = 500  # records between two turns of the loop: some 2 ms
+"""Unfinished work is discarded after this time without a request."""
+_SLICE: Final = 500  # Records per event loop iteration: about 2 ms.
 
 
 @dataclass(slots=True)
 class _LogScan:
-    """One walk through the log; it has come to `after`."""
+    """One scan of the audit log, which has reached record `after`."""
 
     record_filter: AuditRecordFilter
     consume: Callable[[AuditRecord], None]
@@ -57,7 +57,7 @@ class _LogScan:
 
 
 class EvidenceCollector:
-    """Of one period. A step that is broken off has changed nothing, or is not done twice."""
+    """Collects the evidence for one period. An interrupted step can be retried without counting anything twice."""
 
     def __init__(self, leader: Coordinator, period: ReportPeriod, extent: PeriodExtent, now: int) -> None:
         self._leader, self._period, self._extent, self._now = leader, period, extent, now
@@ -99,17 +99,18 @@ class EvidenceCollector:
 
     @property
     def progress(self) -> float:
-        """From 0 to below 1."""
+        """The completed fraction, from 0 to less than 1."""
         return round(0.95 * (1 - self._records_left() / max(self._records, 1)), 3)
 
     async def step(self) -> None:
-        """Raises Unavailable, and may be called again."""
+        """Do the next unit of work. Raises `Unavailable`, after which it can be called again."""
         scan = next((each for each in self._scans if each.after < each.up_to), None)
         if scan is not None:
             await self._read(scan)
         elif not self._is_checked:
             await self._verify_chain()
-        elif not self._extent.last or self._now < self._period.since:  # today's state says nothing of it
+        elif not self._extent.last or self._now < self._period.since:
+            # The current state is no evidence for it.
             self._finish(None, is_stored=False)
         elif (stored := self._stored_evidence()) is not None:
             self._finish(stored, is_stored=True)
@@ -147,7 +148,9 @@ class EvidenceCollector:
         scan.after = scan.up_to if found.next is None else found.next
 
     async def _verify_chain(self) -> None:
-        """Segments are checked whenever they are read, and rows of history.db here. Raises Conflict."""
+        """Verify the next rows of history.db against the chain. Segments are verified on every read. Raises
+        `Conflict`.
+        """
         log, position, extent = self._leader.audit_log, self._checked, self._extent
         found = await log.read_rows(extent.before if position is None else position.number, extent.last)
         if found.texts:
@@ -160,7 +163,7 @@ class EvidenceCollector:
             return
         if position is not None:
             await log.verify_chain_from(position)
-        # Anew: some may have gone meanwhile.
+        # Recompute the extent, because records may have been deleted in the meantime.
         self._extent = await find_period_extent(log, self._period, self._now, self._rollbacks)
         self._is_checked = True
 
@@ -176,7 +179,7 @@ class EvidenceCollector:
         if caller is not None and self._period.tenant is not None:
             caller = replace(caller, tenant=self._period.tenant)
         if len(packed) <= state.evidence_bytes_max:
-            with suppress(Conflict):  # another report was faster, or there is no room
+            with suppress(Conflict):  # Another report stored it first, or the table is full.
                 await self._leader.propose(
                     state.StoreStateEvidence(*self._key, packed), size=len(packed), caller=caller
                 )
@@ -199,8 +202,10 @@ _running: Final[WeakKeyDictionary[Coordinator, dict[ReportPeriod, EvidenceCollec
 
 
 async def collect_evidence(leader: Coordinator, period: ReportPeriod) -> ReportEvidence | float:
-    """Work on it for a while: all that was found, or how far it has come. Raises Unavailable, Overloaded, and
-    Conflict where the log was changed on this disk."""
+    """Work on a period for about `WORK_S`, and return its evidence, or the progress if it is unfinished.
+
+    Raises `Unavailable` or `Overloaded`, and `Conflict` if the log was modified on this node's disk.
+    """
     if not leader.history_complete:
         raise Unavailable("this node copies the audit log from another one; ask again in a moment")
     clock = asyncio.get_running_loop().time
@@ -224,7 +229,7 @@ async def collect_evidence(leader: Coordinator, period: ReportPeriod) -> ReportE
         while collector.evidence is None:
             try:
                 await collector.step()
-            except Conflict:  # what it has read counts for nothing
+            except Conflict:  # The records read so far cannot be trusted.
                 known.pop(period, None)
                 raise
             if clock() >= deadline:

@@ -1,4 +1,4 @@
-"""What checks find. Times are cluster time in milliseconds, as in the audit log."""
+"""The result types of compliance checks. Times are cluster time in milliseconds, as in the audit log."""
 
 from __future__ import annotations
 
@@ -14,13 +14,15 @@ HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS
 NEVER: Final = 1 << 62
 exceptions_max: Final = 500
-"""That one check names; further ones are counted."""
+"""The maximum number of exceptions listed per check. Further ones are only counted."""
 TARGET: Final = "\0"
 """The placeholder for the target in the description of an exception. Audit records contain no control characters."""
 
 
 class ExceptionCase(Struct, frozen=True, omit_defaults=True):
-    """An exception. `record` None: it is of the state, or of something that did not happen, and no record tells it."""
+    """An exception to a check. `record` is None if it comes from the state or concerns something that did
+    not happen.
+    """
 
     record: int | None
     at: int | None
@@ -33,31 +35,31 @@ class ExceptionCase(Struct, frozen=True, omit_defaults=True):
 
 
 class ComplianceFinding(Struct):
-    """Of one check. `count >= len(cases)`."""
+    """The result of one check. `count` includes unlisted exceptions, so it can exceed `len(cases)`."""
 
     looked_at: int = 0
     count: int = 0
     cases: list[ExceptionCase] = []
 
     def add(self, case: ExceptionCase) -> None:
-        """One more exception."""
+        """Count an exception, and list it unless the limit is reached."""
         self.count += 1
         if len(self.cases) < exceptions_max:
             self.cases.append(case)
 
     def record_result(self, case: ExceptionCase | None) -> None:
-        """One more thing was looked at; None: it is in order."""
+        """Count an examined item. `case` is its exception, or None if it passed."""
         self.looked_at += 1
         if case is not None:
             self.add(case)
 
 
 ComplianceFindings = defaultdict[str, ComplianceFinding]
-"""By the id of the check."""
+"""Findings by check ID."""
 
 
 class ProcessingActivity(Struct, frozen=True):
-    """A line of the record of processing: one class of data in one workflow."""
+    """An entry in the record of processing activities: one data class in one workflow."""
 
     tenant: str
     workflow: str
@@ -71,9 +73,12 @@ class ProcessingActivity(Struct, frozen=True):
 
 
 class StateEvidence(Struct, frozen=True):
-    """What the state showed at `at`. `protected`: (tenant, workflow, since when) where the rules ask for an agreement
-    to its changes; UNNAMED stands for the workflows that are not listed, NEVER for no such rule. `left_out`: workflows
-    with marked data for which there was no room."""
+    """The evidence that was collected from the cluster state at time `at`.
+
+    `protected` holds (tenant, workflow, since when) for policies that require approval of workflow changes. `UNNAMED`
+    stands for all unlisted workflows, and `NEVER` means that no such policy applies. `left_out` counts the workflows
+    with classified data that were omitted because of the size limit.
+    """
 
     at: int
     findings: dict[str, ComplianceFinding]
@@ -92,17 +97,17 @@ def case_from_record(record: AuditRecord, what: str, target: str = "") -> Except
 
 
 def format_day(at: int) -> str:
-    """In UTC."""
+    """Format a time as a UTC date."""
     return f"{datetime.fromtimestamp(at // 1000, UTC):%F}"
 
 
 def format_time(at: int) -> str:
-    """In UTC."""
+    """Format a time as a UTC date and time."""
     return f"{datetime.fromtimestamp(at // 1000, UTC):%F %T}"
 
 
 def format_duration(ms: float) -> str:
-    """In the largest unit of which it has two."""
+    """Format a duration in the largest unit that fits into it at least twice."""
     units = (("days", DAY_MS), ("hours", HOUR_MS), ("minutes", 60_000))
     name, size = next((unit for unit in units if ms >= 2 * unit[1]), ("seconds", 1000))
     return f"{round(ms / size)} {name}"

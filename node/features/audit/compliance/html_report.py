@@ -1,6 +1,6 @@
-"""A report for people: one page without scripts, which asks nothing of any host. Every text is escaped here.
+"""Renders a report as one HTML page without scripts or external resources. All text is escaped here.
 
-The colours are those of the console (web/src/style/base.css).
+The colours match the console (web/src/style/base.css).
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ _CONTENT_SECURITY_POLICY: Final = "default-src 'none'; style-src 'unsafe-inline'
 
 
 def render_html(report: ComplianceReport) -> str:
-    """index.html"""
+    """Return the content of `index.html`."""
     coverage, period = report.coverage, f"{report.first_day} to {report.last_day}"
     counts = [
         f'<div class="card"><b class="{result if report.counts[result] else "quiet"}">'
@@ -224,7 +224,7 @@ def _lines(texts: Iterable[str], *quiet: str) -> str:
 
 
 def _table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """Cells are HTML."""
+    """Return an HTML table. The cells must already be HTML."""
     head = "".join(f"<th>{name}</th>" for name in columns)
     body = "\n".join(f"<tr>{''.join(f'<td>{cell}</td>' for cell in row)}</tr>" for row in rows)
     return f"<table><thead><tr>{head}</tr></thead><tbody>\n{body}\n</tbody></table>"

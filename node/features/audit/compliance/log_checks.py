@@ -1,7 +1,8 @@
-"""The checks that the audit log answers. Pure: records in, oldest first, findings out.
+"""Evaluates the compliance checks that are based on audit records, read oldest first. Does no I/O.
 
-Records from before the period count as what is known when it begins, and are never its exceptions, but for those whose
-time runs out in it. Nothing later than the period is read, so what happens afterwards changes no report.
+Records from before the period establish the situation at its start. They become exceptions only if their deadline falls
+in the period or their failure continues into it. Later records are not read, so later events never change these
+findings.
 """
 
 from __future__ import annotations
@@ -35,12 +36,12 @@ from node.features.audit.compliance.grouping import GroupedFinding
 from node.features.audit.compliance.interventions import InterventionLog, description_of
 
 REVIEW_MS: Final = 92 * DAY_MS
-"""The longest quarter."""
+"""The maximum time between access reviews: the length of the longest quarter."""
 _BACKUP_MS: Final = 7 * DAY_MS
 _ERASURE_MS: Final = 30 * DAY_MS
 _TRIES_MAX: Final = 10
 tracked_max: Final = 200_000
-"""Of each kind of thing that is carried from record to record; beyond it the report says that it may lack some."""
+"""The size limit of each collection that is tracked across records. Beyond it, the report warns of omissions."""
 
 _GRANTING_ACTIONS: Final = frozenset({"createApiToken", "grantRole", "putRules", "addSigningKey"})
 _ORIGINS: Final = frozenset({"createApiToken", "grantRole", "putSecret", "newDataKey", "putHold", "putClass"})
@@ -56,7 +57,7 @@ _ADMIN_ACTIONS: Final = frozenset(
         *_ORIGINS,
         *_NEEDS_APPROVAL,
         *WORKFLOW_CHANGES,
-        "holdRelease",  # it keeps what starts as it is
+        "holdRelease",  # Does not change which version starts.
         *("revokeApiToken", "revokeGrant", "removeSigningKey", "reviewAccess", "agree", "urgentDecision"),
         *("deleteSecret", "linkSecret", "unlinkSecret", "putMarks", "eraseSubject", "withdrawErasure"),
         *("confirmApiToken", "confirmGrant"),
@@ -81,7 +82,7 @@ _EVENTS: Final = {
     "pauseAuditStream": ("log-uninterrupted", "stream {target} was paused"),
     "deleteAuditStream": ("log-uninterrupted", "stream {target} was deleted"),
 }
-"""Records that say all by themselves: their check, and the exception that they are, if any."""
+"""The actions that need no context, each with its check and its exception text ("" if it is not an exception)."""
 _DESTINATION_EVENTS: Final = {
     **{
         f"{event}Audit{outlet}": (outlet, event == "fail")
@@ -92,7 +93,7 @@ _DESTINATION_EVENTS: Final = {
     "auditStreamUp": ("", False),
     "deleteAuditStream": ("", False),
 }
-"""Of what it tells ("": of the stream that it names), and whether that is failing from then on."""
+"""The destination that each action concerns ("" for the target stream), and whether it is failing afterwards."""
 LOOKBACK_ACTIONS: Final = (
     _ADMIN_ACTIONS | CLOSING_ACTIONS | {"holdCall", "finishErasure", *_DESTINATION_EVENTS, *KINDS_BY_ACTION}
 )
@@ -100,7 +101,7 @@ LOOKBACK_ACTIONS: Final = (
 PERIOD_ACTIONS: Final = LOOKBACK_ACTIONS | {"readData", *_EVENTS}
 
 _Key = tuple[str, str]
-"""(tenant, name)"""
+"""A (tenant, name) pair."""
 
 
 class _Receipt(msgspec.Struct):
@@ -112,35 +113,36 @@ class _Signed(msgspec.Struct):
 
 
 class AuditLogChecker:
-    """Of the time from `since` to before `until`. `known_from`: from when on records are there to be read."""
+    """Checks the records from `since` to `until` (exclusive). Records are available from the time `known_from`."""
 
     def __init__(self, *, since: int, until: int, known_from: int) -> None:
         self._since, self._until = since, until
         self._found: ComplianceFindings = defaultdict(GroupedFinding)
         self.interventions: Final = InterventionLog()
         self.is_overrun = False
-        """There was more to remember than `remembered_max`."""
+        """Whether a collection exceeded `tracked_max`."""
         self.origins: dict[tuple[str, str, str], tuple[int, int, str]] = {}
-        """(action, tenant, target) -> number, time and caller of the last such record. Tokens have no tenant."""
+        """The number, time and caller of the latest record for each (action, tenant, target). Tokens have
+        no tenant.
+        """
         self.recertified_at: dict[str, int] = {}
-        """By login: when a review has kept it last."""
+        """The time at which a review last confirmed each login's access."""
         self._approved, self._urgent = ChangeRequestIndex(), ChangeRequestIndex()
-        self._due: dict[_Key, AuditRecord] = {}  # urgent requests that nobody has answered
-        self._emergency_cases: dict[
-            _Key, list[tuple[str, ExceptionCase]]
-        ] = {}  # what they did, with its check
-        self._protected_since: dict[_Key, int] = {}  # workflows: since when
-        self._unapproved_changes: list[
-            tuple[str, ExceptionCase]
-        ] = []  # without a second person, if the rules protect its workflow
+        self._due: dict[_Key, AuditRecord] = {}  # Undecided emergency requests.
+        # Their changes, each with its check.
+        self._emergency_cases: dict[_Key, list[tuple[str, ExceptionCase]]] = {}
+        self._protected_since: dict[_Key, int] = {}  # By workflow.
+        # These are exceptions only if a policy protects the workflow.
+        self._unapproved_changes: list[tuple[str, ExceptionCase]] = []
         self._signed: dict[_Key, None] = {}
         self._erasures: dict[_Key, AuditRecord] = {}
-        self._revoked_logins: dict[_Key, int] = {}  # logins, each with the record of the review
-        self._last: dict[str, tuple[int, int | None]] = {}  # by check: time and record
-        self._failing: dict[_Key, AuditRecord] = {}  # (outlet, stream), as the period begins
+        self._revoked_logins: dict[_Key, int] = {}  # The review's record number, by login.
+        self._last: dict[str, tuple[int, int | None]] = {}  # The latest time and record, by check.
+        # Failures at the period's start, by (destination, stream).
+        self._failing: dict[_Key, AuditRecord] = {}
         self.known_from: Final = known_from
         self._hour = 0
-        self._tries: dict[_Key, int] = {}  # (check, who) in that hour
+        self._tries: dict[_Key, int] = {}  # Counts in that hour, by (check, who).
         self._refused: dict[tuple[str, ...], None] = {}
         self._handlers: dict[str, Callable[[AuditRecord], None]] = {
             **dict.fromkeys(WORKFLOW_CHANGES, self._workflow_changed),
@@ -157,7 +159,7 @@ class AuditLogChecker:
         }
 
     def consume(self, record: AuditRecord) -> None:
-        """One with an action of DURING."""
+        """Process a record whose action is in `PERIOD_ACTIONS`."""
         if record.outcome != DONE:
             return
         kind = intervention_kind(record)
@@ -181,7 +183,7 @@ class AuditLogChecker:
             self._handlers[record.action](record)
 
     def consume_refused(self, record: AuditRecord) -> None:
-        """One of the period that was refused. These come in an order of their own."""
+        """Process a refused call of the period. These come from a separate scan."""
         if record.how == "step":
             self._refusal("steps-refused", record, f"was refused: {record.action} {record.target}".strip())
         elif record.action == "joinCluster":
@@ -198,7 +200,7 @@ class AuditLogChecker:
             self._count_failures("denied-calls", record, f"{record.tenant} {record.who}", "calls were denied")
 
     def finish(self, protected: list[tuple[str, str, int]]) -> ComplianceFindings:
-        """Once, when all is read. `protected`: see Look."""
+        """Return the findings. Call this once, after the last record. See `StateEvidence` for `protected`."""
         for request in self._due.values():
             self._check_deadline("urgent-agreed", request, DAY_MS, None, _describe_unapproved(request))
         for erasure in self._erasures.values():
@@ -225,7 +227,7 @@ class AuditLogChecker:
                 found.looked_at = 1  # The last one before the period is recent enough to cover it.
         return self._found
 
-    # ---- who administers --------------------------------------------------------------------------------------
+    # ---- administrative actions ----------------------------------------------------------------------------
 
     def _administered(self, record: AuditRecord) -> None:
         description = _describe_action(record)
@@ -269,7 +271,7 @@ class AuditLogChecker:
             self._track(self._revoked_logins, key, record.number)
             self._found["reviews-followed"].looked_at += 1
 
-    # ---- a second person --------------------------------------------------------------------------------------
+    # ---- four-eyes approval --------------------------------------------------------------------------------
 
     def _intervened(self, record: AuditRecord, kind: InterventionKind) -> None:
         check = "skips-agreed" if kind in ("skip", "purge") else "edits-agreed"
@@ -303,7 +305,8 @@ class AuditLogChecker:
 
     def _workflow_changed(self, record: AuditRecord) -> None:
         key = (record.tenant, record.target)
-        about = record.about if record.action == "registerWorkflow" else ""  # that of a move has its reason
+        # For other actions, it holds the user's reason.
+        about = record.about if record.action == "registerWorkflow" else ""
         signers = set(filter(None, about.partition(SIGNED_BY)[2].split(", ")))
         if record.action == "registerWorkflow" and (signers or key in self._signed):
             self._record_result(
@@ -318,7 +321,7 @@ class AuditLogChecker:
                 self._record_result("workflows-agreed", record, "")
         elif key in self._protected_since:
             self._check_approval("workflows-agreed", record)
-        elif self._approved.match(record) is not None:  # it has waited for the sake of another workflow
+        elif self._approved.match(record) is not None:  # It needed approval because of another workflow.
             self._record_result("workflows-agreed", record, "")
         elif record.at >= self._since and self._has_capacity(self._unapproved_changes):
             self._unapproved_changes.append(
@@ -349,7 +352,7 @@ class AuditLogChecker:
             self._found["urgent-agreed"].record_result(
                 case_from_record(request, f"{request.target} went ahead, and was refused")
             )
-        elif agrees or record.action == "refuseDecision":  # what is withdrawn or void was not carried out
+        elif agrees or record.action == "refuseDecision":  # Withdrawn and void requests were not executed.
             self._check_deadline("urgent-agreed", request, DAY_MS, record.at, _describe_unapproved(request))
 
     # ---- personal data ----------------------------------------------------------------------------------------
@@ -373,7 +376,7 @@ class AuditLogChecker:
             what = f"{record.target}: the disk of {', '.join(removed[:10])} was not scrubbed"
             self._record_result("erasures-whole", record, what if removed else "")
 
-    # ---- what is due, and what is refused ---------------------------------------------------------------------
+    # ---- deadlines and refusals ----------------------------------------------------------------------------
 
     def _event(self, record: AuditRecord) -> None:
         check, what = _EVENTS[record.action]
@@ -403,8 +406,10 @@ class AuditLogChecker:
         self._record_result(check, record, "")
 
     def _check_gap(self, check: str, end: int, how_long: str) -> None:
-        """It is an exception of each period in which it was overdue. Its words do not tell where the log begins, which
-        moves from day to day."""
+        """Add an exception if a recurring activity was overdue during the period.
+
+        The text avoids depending on the start of the retained log, which moves from day to day.
+        """
         within, what = _RECURRING_CHECKS[check]
         at, number = self._last.get(check, (max(self.known_from, self._since - within - DAY_MS), None))
         if end > max(at + within, self._since):

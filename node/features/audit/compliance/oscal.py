@@ -1,5 +1,8 @@
-"""A report as OSCAL assessment results (1.1): an observation for each check, and a finding for each control to which a
-check with exceptions speaks. No finding says `satisfied`: that is the auditor's word. Ids follow from the content."""
+"""Renders a report as OSCAL 1.1 assessment results.
+
+Each check becomes an observation, and each control with exceptions becomes a finding. No finding is `satisfied`,
+because only an auditor can decide that. IDs are derived from the content.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ _MARKUP: Final = re.compile(r"[\\`*_\[\]<>&{}~^!|#]")
 
 
 def build_assessment_results(report: ComplianceReport) -> dict[str, Any]:
-    """The document."""
+    """Return the OSCAL document for a report."""
     content = sha256(msgspec.json.encode(report)).hexdigest()
 
     def id_of(name: str) -> str:
@@ -160,5 +163,5 @@ def _props(**values: object) -> list[dict[str, str]]:
 
 
 def _control_id(standard: str, control: str) -> str:
-    """`164.312(a)(1)` as an id may be: `hipaa-164.312.a.1`."""
+    """Convert a control number to a valid OSCAL ID: `164.312(a)(1)` becomes `hipaa-164.312.a.1`."""
     return f"{standard}-{control.lower().replace('(', '.').replace(')', '')}"

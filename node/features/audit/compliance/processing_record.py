@@ -1,5 +1,8 @@
-"""The record of processing: which workflow handles which classes of data, who may see them, where they go, and how long
-they stay. Of each workflow the last version before the period's end, with the marks and rules of the state."""
+"""Builds the GDPR record of processing activities.
+
+The record shows which data classes each workflow handles, who may see them, where they go, and how long they are
+retained. It uses each workflow's live version at the period's end, with the current classification and policies.
+"""
 
 from __future__ import annotations
 
@@ -35,9 +38,9 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 workflows_max: Final = 1_000
-"""With marked data, in one record; it says how many more there are."""
+"""The maximum number of workflows with classified data in one record. Further ones are only counted."""
 _LISTED_MAX: Final = 30
-"""Rules, or places, in one line."""
+"""The maximum number of policies, subjects or destinations listed in one entry."""
 _DESTINATION_PREFIXES: Final = {
     "http": "",
     "client": "HTTP client ",
@@ -49,26 +52,25 @@ _Key = tuple[str, str]
 
 
 class ProcessingRecordBuilder:
-    """`begin`, then `step` while anything is `waiting`, then `finish`."""
+    """Builds the record incrementally: call `start`, then `step` until `waiting` is empty, then `finish`."""
 
     def __init__(self, leader: Coordinator, state_checker: ClusterStateChecker) -> None:
         self._leader, self._state_checker = leader, state_checker
         self.waiting: dict[_Key, None] = {}
-        self._inherited_classes: dict[_Key, tuple[str, ...]] = {}  # by the workflows that start it
-        self._flows: dict[
-            _Key, tuple[StoredVersion, list[str], ClassifiedDataFlow]
-        ] = {}  # with their subjects
+        self._inherited_classes: dict[_Key, tuple[str, ...]] = {}  # Passed in by parent workflows.
+        # (version, data subjects, data flow)
+        self._flows: dict[_Key, tuple[StoredVersion, list[str], ClassifiedDataFlow]] = {}
         self._left_out: set[_Key] = set()
 
     async def start(self) -> None:
-        """Find the workflows that have marks."""
+        """Queue the workflows that have classified data."""
         async for key in scan_in_chunks(self._state_checker.workflows):
             version = self._version(key)
             if version is not None and self._classification(key, version) is not None:
                 self.waiting[key] = None
 
     async def step(self) -> None:
-        """Follow the classes through one workflow, off the loop."""
+        """Trace the data classes through one workflow, in a thread."""
         key = next(iter(self.waiting))
         version = self._version(key)
         if key not in self._flows and len(self._flows) >= workflows_max:
@@ -100,15 +102,16 @@ class ProcessingRecordBuilder:
         del self.waiting[key]
 
     async def finish(self) -> tuple[list[ProcessingActivity], int]:
-        """(the record, workflows that it leaves out). The survey gets what it shows."""
+        """Return the activities and the number of omitted workflows, and add the related findings to the
+        state checker.
+        """
         state_checker, record = self._state_checker, list[ProcessingActivity]()
         seen_by: dict[_Key, list[str]] = {}
         for (tenant, id), (version, subjects, flow) in sorted(self._flows.items()):
             await asyncio.sleep(0)
             origin = ("registerWorkflow", id)
-            has_subject = (
-                bool(subjects) or (tenant, id) in self._inherited_classes
-            )  # then it has that of its parent
+            # A child inherits its parent's subject.
+            has_subject = bool(subjects) or (tenant, id) in self._inherited_classes
             state_checker.record_result(
                 "subjects-named", "" if has_subject else f"{id} has no subject", tenant, origin
             )
@@ -148,7 +151,7 @@ class ProcessingRecordBuilder:
         return classification_of(state, *key, state.definitions[version.plan].plan)
 
     def _propagate_to_children(self, tenant: str, flow: ClassifiedDataFlow) -> None:
-        """A workflow that a step starts handles what it is given: perhaps in any of its inputs."""
+        """Queue the child workflows that receive classified data, assuming that it may be in any of their inputs."""
         for each in flow.exits:
             known = self._inherited_classes.get((tenant, each.to), ())
             if (
@@ -170,7 +173,10 @@ class ProcessingRecordBuilder:
 
 
 def live_version_at(workflow: StoredWorkflow, at_ms: int) -> StoredVersion | None:
-    """In the middle of a release its old version. Where the kept moves do not tell, the newest of that time."""
+    """Return the version that was live at `at_ms`. During a canary release, that is the old version.
+
+    If the retained label history is insufficient, return the newest version that existed then.
+    """
     moves = [move for move in workflow.moves if move.label == LIVE]
     number = moves[0].old if moves else workflow.current.version
     for move in moves:
@@ -199,7 +205,7 @@ def _truncate_list(texts: list[str]) -> list[str]:
 
 
 def describe_readers(texts: tuple[str, ...], tenant: str, name: str) -> list[str]:
-    """The role that sees a class, and the rules that may say otherwise."""
+    """Describe the role that may read a data class, and the policies that may override it."""
     found = [f"role {PERMISSION_REQUIREMENTS[Permission.DATA_READ].role}"]
     for rule in (rule for text in texts for rule in load_policies(text) if not rule.step_actions):
         policy = json.loads(rule.canonical_json)
@@ -218,7 +224,7 @@ def describe_readers(texts: tuple[str, ...], tenant: str, name: str) -> list[str
 
 
 def _scope_entities(scope: Any) -> Iterator[tuple[str, str]]:
-    """(type, id) of what a part of a rule's head names."""
+    """Yield the (type, id) of each entity in one part of a policy's scope."""
     scope = scope.get("in", scope)
     for entity in [scope["entity"]] if "entity" in scope else scope.get("entities", ()):
         yield entity["type"], entity["id"]

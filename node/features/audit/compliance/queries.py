@@ -1,4 +1,4 @@
-"""A report is made at the leader, which signs only what it has made."""
+"""The query that generates a report. It runs on the leader, which signs only reports that it generated."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ if TYPE_CHECKING:
 
 
 class ComplianceReportResult(Struct, frozen=True, array_like=True):
-    """`packed`: JSON, compressed; empty while it is not done."""
+    """The progress of a report. `packed` is the compressed JSON result, and is empty until the report is finished."""
 
     progress: float
     packed: Plain = b""
 
 
 class GenerateComplianceReport(Query[ComplianceReportResult], frozen=True, tag=1):
-    """Goes on with a report. Done, it is the report, or with `as_files` its texts by name. Raises Overloaded."""
+    """Start or continue a report. With `as_files`, the result is the file contents by name. Raises `Overloaded`."""
 
     method = "engine.reports"
     asked_by = "any node"

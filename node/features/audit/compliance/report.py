@@ -1,4 +1,4 @@
-"""A report, as the API answers it and as its files are made from. Pure: equal findings give an equal report."""
+"""Assembles the report that the API returns and the files are rendered from. Equal findings give equal reports."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ _WITHOUT_RECORDS: Final = "whoever has records of this period: the cluster has n
 
 
 class ReportPeriod(Struct, frozen=True, array_like=True):
-    """From `since` to before `until`, both midnight in UTC. `tenant` None: all of them, and the cluster."""
+    """The time from `since` to `until` (exclusive), both at midnight UTC.
+
+    If `tenant` is None, the report covers all tenants and the cluster.
+    """
 
     tenant: str | None
     since: int
@@ -44,8 +47,10 @@ class ReportPeriod(Struct, frozen=True, array_like=True):
 
 
 class AuditLogCoverage(Struct, frozen=True):
-    """How much of the period the log has. `text` says so in one sentence. The records, and the chain's hash behind
-    the last one, are None while the period goes on, and where it has none."""
+    """The audit log's coverage of a period, summarized in one sentence in `text`.
+
+    The record range and the chain hash at its end are None if the period is not over or has no records.
+    """
 
     is_whole: bool
     text: str
@@ -55,8 +60,12 @@ class AuditLogCoverage(Struct, frozen=True):
 
 
 class ReportEvidence(Struct, frozen=True):
-    """What all reports of a period are made of. `look` None: the log has nothing up to its end. `has_records`: of the
-    period, or it was quiet. `is_kept`: the look is that of the first report. `lacks_before`: see Extent."""
+    """The evidence for a period, which is the same for all standards.
+
+    `state_evidence` is None if the log has nothing up to the period's end. `has_records` is also true for a covered
+    period without activity. `is_stored` means that the state evidence is the copy saved by the first report. See
+    `PeriodExtent` for `lacks_before`.
+    """
 
     coverage: AuditLogCoverage
     has_records: bool
@@ -69,7 +78,7 @@ class ReportEvidence(Struct, frozen=True):
 
 
 class ReportedException(Struct, frozen=True):
-    """A `Case`, for others."""
+    """The public form of an `ExceptionCase`."""
 
     record: int | None
     at: str | None
@@ -79,7 +88,9 @@ class ReportedException(Struct, frozen=True):
 
 
 class ComplianceCheckOutcome(Struct, frozen=True):
-    """Of one check. `evidence`: from what, and how much was looked at; or who has to show it."""
+    """The outcome of one check. `evidence` states the source and the number of examined items, or who must
+    provide it.
+    """
 
     id: str
     topic: str
@@ -102,7 +113,7 @@ class ComplianceCheckOutcome(Struct, frozen=True):
 
 
 class ComplianceControl(Struct, frozen=True):
-    """With the ids of the checks that speak to it."""
+    """A control of a standard, with the IDs of the checks that map to it."""
 
     id: str
     about: str
@@ -110,7 +121,7 @@ class ComplianceControl(Struct, frozen=True):
 
 
 class ComplianceReport(Struct, frozen=True, kw_only=True, rename={"first_day": "from", "last_day": "to"}):
-    """`state_of`: the day on which the state was looked at. `processing`: in a report for the GDPR.
+    """A compliance report. `state_of` is the day on which the state was examined. Only GDPR reports have `processing`.
 
     The fields with defaults are missing in the reports of releases up to 0.22, which `compliance verify` still reads.
     """
@@ -152,7 +163,7 @@ def build_report(
     organization: str = "",
     author: str = "",
 ) -> ComplianceReport:
-    """With the checks that speak to this standard."""
+    """Return a report with the checks that map to the given standard."""
     state_evidence = gathered.state_evidence
     checks = [_outcome(check, standard, period, gathered) for check in CHECKS if standard in check.controls]
     controls = [

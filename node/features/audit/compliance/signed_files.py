@@ -1,8 +1,8 @@
-"""The files of a report, and their proof.
+"""Renders, signs and verifies the files of a report.
 
-SHA256SUMS has the hash of every other file, as `sha256sum -c` reads it. seal.json is a seal (node/identity/seals.py) of
-the chain `report` over the SHA-256 of that list; it says who signed and when, and so is the one file that differs
-between two reports of a period.
+`SHA256SUMS` lists the hashes of the content files in the format of `sha256sum -c`. `seal.json` is a signature
+(`node/identity/chain_signatures.py`) over the SHA-256 of that list, with the chain name `report`. It states who signed
+and when, so it is the only file that differs between two otherwise identical reports.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _SMALL_BYTES_MAX: Final = 64 * 1024
 
 
 def render_report_files(report: ComplianceReport) -> dict[str, str]:
-    """Texts by name, all but the seal."""
+    """Return the content of each file by name, except for `seal.json`."""
     files = {
         "index.html": html_report.render_html(report),
         "oscal.json": _pretty_json(oscal.build_assessment_results(report)),
@@ -48,7 +48,7 @@ def render_report_files(report: ComplianceReport) -> dict[str, str]:
 def sign_report_files(
     files: Mapping[str, str], signer: ChainSigner, number: int, *, wall: float
 ) -> dict[str, str]:
-    """With the seal. `number`: where the audit log stands."""
+    """Return the files with `seal.json` added. `number` is the current position of the audit log."""
     seal = signer.sign(CHAIN, number, sha256(files[SUMS].encode()).digest(), wall=wall)
     return {**files, SEAL: _pretty_json(seal)}
 
@@ -56,7 +56,10 @@ def sign_report_files(
 def verify_report_folder(
     folder: Path, authorities: Sequence[x509.Certificate]
 ) -> tuple[HashChainHead, ComplianceReport, list[str]]:
-    """(who signed when, the report, names in the folder that are no part of it). Raises SealInvalid, OSError."""
+    """Verify a report folder. Raises `SignedHeadInvalid` or `OSError`.
+
+    Return the signed head (signer and time), the report, and the names of any files that are not part of it.
+    """
     try:
         seal = msgspec.json.decode(_read_bounded(folder / SEAL), type=SignedHead)
         verify_signed_head(seal, authorities)

@@ -1,4 +1,7 @@
-"""The standards, and those of their controls to which some check speaks. The words are ours: theirs are not free."""
+"""The supported standards, and the controls that at least one check maps to.
+
+The descriptions are paraphrases, because the official texts are not freely licensed.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from typing import Final, NamedTuple
 
 
 class ComplianceStandard(NamedTuple):
-    """`controls`: what each is about, by its number, in the standard's order."""
+    """A standard. `controls` maps control numbers to descriptions, in the standard's order."""
 
     title: str
     controls: Mapping[str, str]

@@ -1,5 +1,8 @@
-"""What the state showed when a period that is over was first reported on. Later reports of it say the same, however the
-state has changed: so they have the same bytes, and nobody tidies up between two of them."""
+"""Stores the state evidence from the first report of a completed period.
+
+Later reports of that period reuse it. This makes them reproducible byte for byte, and prevents anyone from removing
+exceptions by cleaning up between two reports.
+"""
 
 from __future__ import annotations
 
@@ -16,15 +19,15 @@ from node.coordinator.state.tables import Rows, Table
 
 LEVEL: Final = 9
 evidence_bytes_max: Final = 256 * 1024
-"""Compressed; most have 1 KB."""
+"""The limit on the compressed size of one row. Most have about 1 KB."""
 evidence_rows_max: Final = 100
-"""Of one tenant, and of the cluster: then the one that was kept first goes."""
+"""The row limit for each tenant and for the cluster. The oldest row is evicted first."""
 all_bytes_max: Final = 32 * 1024 * 1024
-"""In memory on every voter; beyond it none is kept, and reports say so."""
+"""The total size limit, as every voter holds the rows in memory. Beyond it nothing is stored, and reports say so."""
 
 
 class StoredStateEvidence(Struct, array_like=True, frozen=True):
-    """A `Look` as compressed JSON. It belongs to its tenant; that of `*` to the cluster."""
+    """A `StateEvidence` as compressed JSON. It belongs to its tenant, or to the cluster if the tenant is `*`."""
 
     at: float
     look: bytes
@@ -36,11 +39,11 @@ STATE_EVIDENCE: Final = Table(
     Rows[tuple[str, str], StoredStateEvidence],
     home="tenant",
 )
-"""By the last day of the period."""
+"""The stored evidence, by tenant and last day of the period."""
 
 
 class StoreStateEvidence(Command, frozen=True, tag=240):
-    """The first one for a day stays."""
+    """Store the state evidence for a day. An existing row is never replaced."""
 
     feature_level = LEVEL
     tenant: str

@@ -1,7 +1,8 @@
-"""The checks that only the state answers. It has no past: they see it as it is, leave out what came after the period,
-and count ages up to the period's end. Nothing here reads a clock.
+"""Evaluates the compliance checks that are based on the cluster state.
 
-Each walks a copy of a table and pauses now and then, so the leader's loop goes on.
+The state has no history. The checks use its current content, ignore objects created after the period, and measure ages
+up to the period's end. They never read a clock. Each iterates over a copy of a table and yields regularly, so that the
+leader's event loop is not blocked.
 """
 
 from __future__ import annotations
@@ -42,16 +43,18 @@ if TYPE_CHECKING:
 _YEAR_MS: Final = 366 * DAY_MS
 _IDLE_MS: Final = 90 * DAY_MS
 _SLACK_MS: Final = 60_000
-"""Between the clock by which an end is worked out, and that of the entry which keeps it."""
+"""The tolerated difference between the time from which an expiry was computed and the time of its log entry."""
 
 
 def to_milliseconds(seconds: float) -> int:
-    """A time of the state as one of the log."""
+    """Convert seconds, as used in the state, to milliseconds, as used in the audit log."""
     return int(seconds * 1000)
 
 
 class ClusterStateChecker:
-    """Of one tenant, or with None of all, up to `at`. `reading` has read the log up to there."""
+    """Checks one tenant, or all if `tenant` is None, up to time `at`. `log_checker` must have read the log
+    that far.
+    """
 
     def __init__(
         self, leader: Coordinator, tenant: str | None, at: int, log_checker: AuditLogChecker
@@ -60,7 +63,7 @@ class ClusterStateChecker:
         self.at: Final = at
         self.found: ComplianceFindings = defaultdict(ComplianceFinding)
         self.workflows: list[tuple[str, str]] = []
-        """(tenant, id) of those that were there, sorted."""
+        """The sorted (tenant, id) pairs of the workflows that existed at that time."""
         self.protected: list[tuple[str, str, int]] = []
 
     @property
@@ -68,7 +71,7 @@ class ClusterStateChecker:
         return self._leader.state
 
     async def run(self) -> None:
-        """All but what needs workflows compiled (processing.py)."""
+        """Run all state checks except those that need compiled workflows (see `processing_record.py`)."""
         async for key, workflow in scan_in_chunks(self._state.workflows.items()):
             if self._is_in_scope(name_of(key)[0], workflow.versions[0].created_at):
                 self.workflows.append(name_of(key))
@@ -85,7 +88,10 @@ class ClusterStateChecker:
     def record_result(
         self, check: str, problem: str, tenant: str = CLUSTER, origin: tuple[str, str] = ("", "")
     ) -> None:
-        """One thing; `wrong` "": it is in order. `origin`: action and target of the record that made it."""
+        """Count an examined item, which passed if `problem` is empty.
+
+        `origin` is the action and target of the audit record that created the item.
+        """
         key = (origin[0], CLUSTER if origin[0] == "createApiToken" else tenant, origin[1])
         number, at, who = self._log_checker.origins.get(key, (None, None, ""))
         case = ExceptionCase(number, at, CLUSTER if tenant == ALL else tenant, who, clean(problem))
@@ -95,7 +101,7 @@ class ClusterStateChecker:
         return self._tenant in (None, tenant) and to_milliseconds(made_at) < self.at
 
     def _is_later(self, row: Any) -> bool:
-        """Were these rules, or this stream, first put after the period?"""
+        """Return whether the policy or stream was first created after the period."""
         return bool(row.revision == 1 and to_milliseconds(row.changed_at) >= self.at)
 
     async def _tokens(self) -> None:
@@ -155,15 +161,14 @@ class ClusterStateChecker:
                 )
 
     async def _vault(self) -> None:
-        newest: dict[str, tuple[int, str]] = {}  # data key, by tenant
+        newest: dict[str, tuple[int, str]] = {}  # The newest data key of each tenant.
         encrypted: list[tuple[float, bytes, str, str, str]] = []
         with_secrets: dict[str, None] = {}
         async for (tenant, kind, name), row in scan_in_chunks(sorted(self._state.vault.rows.items())):
             if not self._is_in_scope(tenant, row.created_at):
                 continue
-            if kind not in UNENCRYPTED_KINDS and (
-                tenant or len(row.value) != LINK_KEY_BYTES
-            ):  # that one is not sealed
+            # The key for signed links is not encrypted.
+            if kind not in UNENCRYPTED_KINDS and (tenant or len(row.value) != LINK_KEY_BYTES):
                 encrypted.append((row.changed_at, row.value[:ID_BYTES], tenant, kind, name))
             if kind == "key":
                 newest[tenant] = max(newest.get(tenant, (0, "")), (to_milliseconds(row.created_at), name))
@@ -171,9 +176,8 @@ class ClusterStateChecker:
                 with_secrets[tenant] = None
             if tenant and kind == "secret":
                 written = to_milliseconds(row.changed_at)
-                if (
-                    written >= self.at
-                ):  # the log knows the time before, or that there was none since it begins
+                # The log has the previous write, or shows that there was none since its start.
+                if written >= self.at:
                     last_write = self._log_checker.origins.get(("putSecret", tenant, name))
                     written = (
                         last_write[1]
@@ -246,7 +250,7 @@ class ClusterStateChecker:
         )
 
     async def _segments(self) -> None:
-        """A stamp is also one of all segments before its own."""
+        """Check that segments are archived and timestamped. A timestamp also covers all earlier segments."""
         segments = self._leader.audit_log.segments
         first, later = segments.find_by_time(self.at - REVIEW_MS), segments.find_by_time(self.at + DAY_MS)
         numbers = range((later or segments.newest).number, first.number - 1, -1) if first is not None else ()
@@ -280,7 +284,7 @@ class ClusterStateChecker:
                 )
 
     def _streams(self) -> None:
-        """A tenant is not told of those of the cluster."""
+        """Check that a stream is active. A tenant's report does not reveal the cluster's streams."""
         streams: dict[tuple[str, str], Any] = self._state.more["audit_streams"]
         own = (row for key, row in streams.items() if self._tenant in (None, key[0]))
         count = sum(not row.is_paused and not self._is_later(row) for row in own)
@@ -294,7 +298,7 @@ def _restricts_action(texts: tuple[str, ...], action: str) -> bool:
 
 
 def _protected_workflows(texts: tuple[str, ...]) -> dict[str, bool]:
-    """By workflow: would an author or an admin whom no rule names have to wait for somebody to change it?"""
+    """Return, by workflow, whether a change needs approval when made by an author or admin whom no policy names."""
     evaluator = PolicyEvaluator(texts)
 
     def needs_approval(resource: PolicyResource, role: str) -> bool:

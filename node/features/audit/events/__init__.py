@@ -1,3 +1,6 @@
-"""Records in the audit log of what nobody calls: settings that changed, tokens that ran out."""
+"""Audit records for events that no API call causes: changed node settings and expired API tokens.
+
+Start with `background.py`.
+"""
 
 STABLE_ID = "audit_events"

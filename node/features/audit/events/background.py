@@ -1,4 +1,4 @@
-"""Each node tells its settings once after its start; the one that leads looks for tokens that have run out."""
+"""Reports each node's settings once after startup, and records expired API tokens on the leader."""
 
 from __future__ import annotations
 
@@ -20,15 +20,18 @@ log = logging.getLogger(__name__)
 
 FIRST_POLL_S: Final = 0.1
 POLL_S: Final = 10.0
-"""Between looks, which begin at FIRST_LOOK_S and double: a node that is stopped soon has told its settings, too."""
+"""The longest polling interval.
+
+The interval starts at `FIRST_POLL_S` and doubles, so that even a short-lived node reports its settings.
+"""
 
 
 class AuditEventRecorder(BackgroundService):
-    """Of one node."""
+    """The background service that records a node's settings and, on the leader, token expiries."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
@@ -36,7 +39,7 @@ class AuditEventRecorder(BackgroundService):
         self._has_reported = False
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Poll until cancelled."""
         node, pause_s = self._node, FIRST_POLL_S
         while True:
             await asyncio.sleep(pause_s)
@@ -68,7 +71,7 @@ class AuditEventRecorder(BackgroundService):
 
 
 async def record_expired_tokens(leader: Coordinator, node_id: str) -> None:
-    """A record for each token that has ended and has none, where its tenant's admins see it."""
+    """Write one audit record for each newly expired token, visible to the admins of the token's tenant."""
     recorded, now = EXPIRED_TOKENS.of(leader.state), leader.cluster_clock.now()
     tokens = leader.state.access.tokens.values()
     for token in [token for token in tokens if token.expires_at <= now and token.id not in recorded]:

@@ -1,4 +1,4 @@
-"""What a node tells the leader of its start."""
+"""The request with which a node reports its settings to the leader at startup."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 SETTINGS_MAX: Final = 1000
-"""That are not their defaults: a node has a few hundred in all."""
+"""The maximum number of non-default settings in a report. A node has a few hundred settings in total."""
 
 
 class ReportNodeSettings(Mutation[None], frozen=True, tag=250):
-    """All of a node's settings that are not their defaults. Those that it had before leave no record."""
+    """Report all non-default settings of a node. Only changes produce audit records."""
 
     asked_by = "any node"
     node: str
@@ -42,7 +42,7 @@ class ReportNodeSettings(Mutation[None], frozen=True, tag=250):
 
 
 def batch_setting_changes(before: dict[str, str], after: dict[str, str]) -> Iterator[dict[str, str]]:
-    """In parts whose words fit into a record, so that no name is cut off."""
+    """Yield the changed settings in batches that each fit into one audit record, so that no name is truncated."""
     batch: dict[str, str] = {}
     for name in sorted(before.keys() | after.keys()):
         value = after.get(name, state.DEFAULT)

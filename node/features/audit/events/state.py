@@ -1,4 +1,4 @@
-"""What the audit log has been told, so that each thing is in it once."""
+"""Tracks which events are already in the audit log, so that each is recorded only once."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ DEFAULT: Final = "=default"
 
 
 class RecordedNodeSettings(Struct, frozen=True, array_like=True):
-    """The settings of one node that are not their defaults (node/process/chosen.py). It belongs to the cluster."""
+    """The non-default settings of one node (see `node/process/settings_digest.py`). The row is cluster-wide."""
 
     settings: dict[str, str]
 
 
 class RecordedTokenExpiry(Struct, frozen=True, array_like=True):
-    """An API token whose end is in the audit log. It belongs to the cluster, as the token does."""
+    """Indicates that an API token's expiry is in the audit log. The row is cluster-wide, like the token."""
 
     told_at: float
 
@@ -38,17 +38,20 @@ EXPIRED_TOKENS: Final = Table(
 
 
 def recorded_settings(state: State, node: str) -> dict[str, str]:
-    """As the audit log knows them."""
+    """Return the node's settings as last recorded in the audit log."""
     return NODE_SETTINGS.of(state).get(node, RecordedNodeSettings({})).settings
 
 
 def format_setting_changes(changed: dict[str, str]) -> str:
-    """`access.open=true, cluster.join`: digests are left out."""
+    """Format changes as `access.open=true, cluster.join`. Values that are stored as digests are omitted."""
     return ", ".join(name + value if value.startswith("=") else name for name, value in changed.items())
 
 
 class RecordNodeSettings(Command, frozen=True, tag=250):
-    """A node has started with these in the place of what it had; DEFAULT: without. Former members are forgotten."""
+    """Record the settings that changed since a node's last start, and delete the rows of former members.
+
+    The value `DEFAULT` means that a setting was reset.
+    """
 
     feature_level = LEVEL
     node: str
@@ -74,7 +77,7 @@ class RecordNodeSettings(Command, frozen=True, tag=250):
 
 
 class ExpireApiToken(Command, frozen=True, tag=251):
-    """Its time has ended. The token stays in its list, until it is revoked or makes room."""
+    """Record that an API token has expired. It stays listed until it is revoked or evicted."""
 
     feature_level = LEVEL
     id: str

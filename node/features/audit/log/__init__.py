@@ -1,11 +1,14 @@
-"""The audit log: who did what, from where, when, and what became of it; chained, so that a change of it shows.
+"""The tamper-evident audit log: who did what, from where, when, and with which outcome.
 
-The chain is replicated (`node/coordinator/state/audit_chain.py`), and which command leaves which record is decided in
-`apply` (`node/coordinator/run/audit.py`). All read it through `node/coordinator/audit_log`.
+Records form a replicated hash chain (`node/coordinator/state/audit/audit_chain.py`). `node/coordinator/run/audit.py`
+decides which record each command produces, and all readers go through `node/coordinator/audit_log`. Records are grouped
+into segments. A seal is a node's signature over a segment or over a position in the chain.
 
-- `reports.py` keeps a flood of refused calls from filling the log, `background.py` sends them to the leader.
-- `custody.py` runs what a voter does with segments: `cutting.py`, `disk.py`, `archiving.py`, `stamping.py`.
-- `verify*.py` check exports, archives and proofs without a node. `enclosed/` goes into each archive.
+- Start with `maintenance.py`, which runs a voter's background jobs: `segment_finalizer.py`, `local_segments.py`,
+  `archiver.py` and `timestamps/timestamper.py`.
+- `call_buffer.py` prevents a flood of refused calls from filling the log. `background.py` sends them to the leader.
+- `verification/` checks exports, archives and proofs offline.
+- The files in `enclosed/` are copied into every archive.
 """
 
 STABLE_ID = "audit"

@@ -1,4 +1,4 @@
-"""/v1/audit: who did what."""
+"""The /v1/audit routes, which list, export and prove audit records."""
 
 from __future__ import annotations
 
@@ -66,9 +66,10 @@ _AUDIT_TIMES: Final = (
     is_counted=True,
 )
 async def list_records(call: Call) -> AnyReply:
-    """Who did what, from where, when, and what became of it; newest first.
+    """List audit records, newest first.
 
-    Records are answered in their canonical text.
+    Each record shows who did what, from where, when, and with which outcome. Records are returned in their canonical
+    form.
     """
     query = call.query()
     limit = query.integer("limit", 50)
@@ -98,9 +99,10 @@ async def list_records(call: Call) -> AnyReply:
     is_audited=True,
 )
 async def export(call: Call) -> AnyReply:
-    """The audit log as chained lines of JSON, signed at both ends: `thaiyyal-node audit verify` checks them offline.
+    """Export the audit log as hash-chained JSON lines, signed at both ends.
 
-    Oldest first. One that cannot be finished has no seal at its end.
+    Records are ordered oldest first. An interrupted export has no closing seal. Use `thaiyyal-node audit verify` to
+    verify an export offline.
     """
     query = call.query()
     audit_filter = AuditFilter(
@@ -111,9 +113,10 @@ async def export(call: Call) -> AnyReply:
 
 @Route("GET /v1/audit/status", "getAuditStatus", Permission.AUDIT, {200: "AuditStatus"}, problems=(400, 503))
 async def get_status(call: Call) -> AnyReply:
-    """How far the audit log reaches: segments, what is gone, the last outside time.
+    """Get the status of the audit log: its segments, missing records and latest external timestamp.
 
-    Disk, archive and time stamp authority are told to who may see the records of all tenants.
+    The status of the disk, archive and timestamp authority is included only if the caller may see the records of all
+    tenants.
     """
     _check_feature_level(call)
     status = await call.call_leader(GetAuditStatus(_visible_tenant(call, call.query()) is None))
@@ -129,7 +132,10 @@ async def get_status(call: Call) -> AnyReply:
     is_audited=True,
 )
 async def prove(call: Call) -> AnyReply:
-    """The proof that one record is in the log, which shows no other: `thaiyyal-node audit verify` checks it offline."""
+    """Get a proof that one record is in the audit log.
+
+    The proof reveals no other record. Use `thaiyyal-node audit verify` to verify it offline.
+    """
     _check_feature_level(call)
     number = call.parameters["number"]
     if not (number.isascii() and number.isdigit() and len(number) < 19):
@@ -147,7 +153,7 @@ async def prove(call: Call) -> AnyReply:
     problems=(400, 409, 503),
 )
 async def finalize_segment(call: Call) -> AnyReply:
-    """End the open segment before its hour does, so that it is time-stamped and archived."""
+    """Finalize the open segment before the end of its hour, so that it is timestamped and archived."""
     call.query()
     return Reply(msgspec.json.encode(await call.call_leader(FinalizeAuditSegment())) + b"\n")
 
@@ -163,14 +169,14 @@ async def finalize_segment(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def export_history(call: Call) -> AnyReply:
-    """The history of an execution as chained lines of JSON, signed at both ends."""
+    """Export an execution's history as hash-chained JSON lines, signed at both ends."""
     call.query()
     return await _stream_export(call, ExportHistory(await execution_id_of(call)))
 
 
 async def _stream_export(call: Call, export_query: ExportAudit | ExportHistory) -> AnyReply:
     chunks = stream_export(call.call_leader, export_query)
-    first = await anext(chunks)  # an error is an answer of its own while nothing is sent
+    first = await anext(chunks)  # Until streaming starts, a failure can still become an error response.
     return StreamReply(_prepend(first, chunks), content_type="application/x-ndjson")
 
 
@@ -181,15 +187,16 @@ async def _prepend(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator[
 
 
 def _check_feature_level(call: Call) -> None:
-    """A leader of an earlier version does not know the question."""
+    """Raise `Conflict` if the leader may be too old to understand the query."""
     if 1 < call.node.level() < LEVEL:
         raise Conflict(f"this needs feature level {LEVEL} of the cluster: upgrade all of its nodes first")
 
 
 def _visible_tenant(call: Call, query: dict[str, str]) -> str | None:
-    """Whose records the caller may see, of those that it asks for."""
+    """Return the tenant to filter by, or None for all. Raises `ApiError` if the caller may not see that tenant."""
     requested = query.get("tenant")
-    if call.caller.everywhere and permits(call.caller, Permission.AUDIT):  # not by a role in this tenant
+    # A role in one tenant is not enough.
+    if call.caller.everywhere and permits(call.caller, Permission.AUDIT):
         return requested
     if requested not in (None, call.caller.tenant):
         raise ApiError("not_found", f"there is no tenant {requested[:100]!r} that you may see the records of")

@@ -1,4 +1,4 @@
-"""The folders of archives, as the loop uses them: their files are read and written in threads of their own."""
+"""Async access to archive folders. The blocking I/O runs in a dedicated thread pool."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from node.features.audit.log.archive_stores import ArchiveStore, open_archive_st
 T = TypeVar("T")
 
 _THREADS: Final = 16
-_WRITE_TIMEOUT_S: Final = 900.0  # a whole segment at half a megabit a second
+_WRITE_TIMEOUT_S: Final = 900.0  # Enough for a full segment at 0.5 Mbit/s.
 
 
 @dataclass(frozen=True, slots=True)
 class ArchiveFolder:
-    """That of one cluster in an archive. A `Source`. Its methods raise Unavailable."""
+    """One cluster's folder in an archive. Implements `Source`, and raises `Unavailable` if I/O fails."""
 
     address: str
     cluster: str
@@ -31,21 +31,21 @@ class ArchiveFolder:
 
     @property
     def where(self) -> str:
-        """See Source."""
+        """The name of this source in error messages."""
         return "the archive"
 
     def name_of(self, segment: AuditSegment, end: str) -> str:
-        """In the archive."""
+        """Return the path, within the archive, of the segment's file with the given suffix."""
         return f"{self.cluster}/segments/{segment.name}{end}"
 
     async def piece(self, segment: AuditSegment, end: str, start: int, size: int) -> bytes | None:
-        """See Source."""
+        """Read a byte range of a segment file, or return None if the file does not exist."""
         return await self._run(
             lambda: self.store.read(self.name_of(segment, end), start, size), read_timeout_s(size)
         )
 
     async def put(self, name: str, source: bytes | BinaryIO) -> bool:
-        """See Shelf."""
+        """Write a file atomically and durably. Return False if it already exists."""
         file = BytesIO(source) if isinstance(source, bytes) else source
         return await self._run(lambda: self.store.put(name, file), _WRITE_TIMEOUT_S)
 
@@ -67,13 +67,13 @@ class ArchiveFolder:
 
 @dataclass(frozen=True, slots=True)
 class BestEffortArchiveSource:
-    """A folder that is not known to have a segment: when it cannot be asked, nothing waits for it."""
+    """An archive folder that is not known to have a segment, so callers do not wait for it to become reachable."""
 
     folder: ArchiveFolder
     where = "an archive"
 
     async def piece(self, segment: AuditSegment, end: str, start: int, size: int) -> bytes | None:
-        """See Source."""
+        """Read a byte range, or return None if the file is missing or the archive is unreachable."""
         try:
             return await self.folder.piece(segment, end, start, size)
         except Unavailable:
@@ -81,7 +81,7 @@ class BestEffortArchiveSource:
 
 
 class ArchivePool:
-    """Owner of the threads: a store that hangs holds no others."""
+    """Owns the archive stores and a separate thread pool, so that a hung store cannot block other threads."""
 
     def __init__(self, lock_s: float) -> None:
         self._lock_s = lock_s
@@ -89,11 +89,11 @@ class ArchivePool:
         self._stores: dict[str, ArchiveStore] = {}
 
     def folder(self, address: str, cluster: str) -> ArchiveFolder:
-        """Nothing is asked yet."""
+        """Return the cluster's folder in the given archive, without doing any I/O."""
         if address not in self._stores:
             self._stores[address] = open_archive_store(address, lock_s=self._lock_s)
         return ArchiveFolder(address, cluster, self._stores[address], self._threads)
 
     def close(self) -> None:
-        """What is under way is not waited for: an object is whole, or not there."""
+        """Shut down without waiting for running writes, which is safe because they are atomic."""
         self._threads.shutdown(wait=False, cancel_futures=True)

@@ -1,4 +1,4 @@
-"""What an archive and a proof say beside the records. `enclosed/FORMAT.md` is the description for others."""
+"""The metadata documents of archives and proofs. `enclosed/FORMAT.md` is the public specification."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from node.identity.chain_signatures import SignedHead
 SEGMENT_FORMAT: Final = "thaiyyal-segment-1"
 PROOF_FORMAT: Final = "thaiyyal-proof-1"
 
-# What a seal's `chain` says.
+# The values of a seal's `chain` field.
 CHAIN_COMPLETE: Final = "audit-segment"
 CHAIN_MISSING: Final = "audit-missing"
 CHAIN_ELSEWHERE: Final = "audit-elsewhere"
 CHAIN_AUTHORITY: Final = "authority"
 
-# Ends of the names of a segment's files, beside those that a voter's disk has too.
+# The suffix of the segment file that exists only in archives, not on a voter's disk.
 SEAL_SUFFIX: Final = ".seal.json"
 
 
 class SegmentStatement(Struct, frozen=True):
-    """What is sealed and time-stamped of a segment, in this order."""
+    """The summary of a segment that is signed and timestamped. The field order is part of the format."""
 
     format: str
     number: int
@@ -38,12 +38,12 @@ class SegmentStatement(Struct, frozen=True):
     root: str
 
     def digest(self) -> bytes:
-        """Of its text."""
+        """Return the SHA-256 of the statement's JSON."""
         return sha256(msgspec.json.encode(self)).digest()
 
 
 def build_statement(segment: AuditSegment) -> SegmentStatement:
-    """The same on every voter, and at any time."""
+    """Return the segment's statement, which is identical on every voter and never changes."""
     hashes = (segment.previous.hex(), segment.hash.hex(), segment.root.hex())
     return SegmentStatement(
         SEGMENT_FORMAT, segment.number, segment.first, segment.last, segment.since, segment.until, *hashes
@@ -51,21 +51,21 @@ def build_statement(segment: AuditSegment) -> SegmentStatement:
 
 
 class SignedSegment(Struct, frozen=True):
-    """The file of a seal."""
+    """The content of a `.seal.json` file."""
 
     segment: SegmentStatement
     seal: SignedHead
 
 
 class ArchivedAuthority(Struct, frozen=True):
-    """A CA of the cluster, and the word of a node of an earlier one for it."""
+    """A CA of the cluster, with an endorsement signed by a node of an earlier CA, if there is one."""
 
     certificate: str
     vouched: SignedHead | None
 
 
 class InclusionProof(Struct, frozen=True):
-    """That one record is in the log."""
+    """A proof that one record is in the audit log."""
 
     format: str
     record: str

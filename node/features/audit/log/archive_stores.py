@@ -1,5 +1,7 @@
-"""Where an archive lies: a directory, or a bucket of S3's kind. Everything here blocks, and raises OSError with a text
-for people."""
+"""Storage backends for audit archives: a directory or an S3-compatible bucket.
+
+All operations block, and raise `OSError` with a user-facing message.
+"""
 
 from __future__ import annotations
 
@@ -26,20 +28,20 @@ _CONNECTIONS: Final = 16
 
 
 class ArchiveStore(Protocol):
-    """Names are paths below the archive's address."""
+    """Write-once file storage. Names are paths relative to the archive's root."""
 
     def put(self, name: str, source: BinaryIO) -> bool:
-        """All of it, durably, or nothing. False: there is such a file, and it stays as it is."""
+        """Write a file atomically and durably. If it already exists, leave it unchanged and return False."""
 
     def read(self, name: str, start: int, size: int) -> bytes | None:
-        """Less at the file's end. None: there is no such file."""
+        """Read `size` bytes, or fewer at the end of the file. Return None if the file does not exist."""
 
     def names(self) -> Iterator[str]:
-        """Of all files."""
+        """Yield the names of all files."""
 
 
 def normalize_archive_location(text: str) -> str:
-    """What somebody has typed, in the one form by which an archive is known. Raises ValueError."""
+    """Return the canonical form of an archive path or URL that a user entered. Raises `ValueError`."""
     text = text.strip()
     if "://" not in text and not text.lower().startswith("s3:"):
         if not text or "\0" in text:
@@ -67,27 +69,30 @@ def normalize_archive_location(text: str) -> str:
 
 
 def open_archive_store(address: str, *, lock_s: float = 0.0) -> ArchiveStore:
-    """Of `address_of`; nothing is asked yet. `lock_s`: how long a bucket with object lock is to keep what is put."""
+    """Return the store for a normalized location, without doing any I/O.
+
+    `lock_s` is the retention period of new objects in a bucket with Object Lock.
+    """
     return (
         S3ArchiveStore(address, lock_s) if address.startswith(_S3) else DirectoryArchiveStore(Path(address))
     )
 
 
 class DirectoryArchiveStore:
-    """On any file system; the same one on every voter."""
+    """An archive on any file system. Every voter must see the same directory."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
 
     def put(self, name: str, source: BinaryIO) -> bool:
-        """See Shelf."""
+        """See `ArchiveStore.put`."""
         path = self._root / name
         if path.exists():
             return False
         for folder in reversed([each for each in path.parents if not each.exists()]):
             folder.mkdir(mode=0o750, exist_ok=True)
             sync_directory(folder.parent)
-        for leftover in path.parent.glob(f".{path.name}.*.part"):  # by a writer that was killed
+        for leftover in path.parent.glob(f".{path.name}.*.part"):  # Left by a writer that was killed.
             leftover.unlink(missing_ok=True)
         temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}.part")
         try:
@@ -102,19 +107,22 @@ class DirectoryArchiveStore:
         return is_new
 
     def read(self, name: str, start: int, size: int) -> bytes | None:
-        """See Shelf."""
+        """See `ArchiveStore.read`."""
         try:
             return read_piece(self._root / name, start, size)
         except FileNotFoundError:
             return None
 
     def names(self) -> Iterator[str]:
-        """See Shelf."""
+        """See `ArchiveStore.names`."""
         return (path.relative_to(self._root).as_posix() for path in self._root.rglob("*") if path.is_file())
 
 
 def _publish_if_absent(temporary: Path, path: Path) -> bool:
-    """A link replaces nothing. Where there are none (SMB), a look before has to do."""
+    """Give a temporary file its final name. Return False if that name exists.
+
+    A hard link never overwrites. Without hard links (SMB), this falls back to a check followed by a rename.
+    """
     try:
         os.link(temporary, path)
     except FileExistsError:
@@ -129,7 +137,7 @@ def _publish_if_absent(temporary: Path, path: Path) -> bool:
 
 
 class S3ArchiveStore:
-    """With the credentials that boto3 finds."""
+    """An archive in an S3-compatible bucket, accessed with boto3's default credentials."""
 
     def __init__(self, address: str, lock_s: float) -> None:
         parts = urlsplit(address)
@@ -148,7 +156,8 @@ class S3ArchiveStore:
             read_timeout=30,
             retries={"total_max_attempts": 2},
             max_pool_connections=_CONNECTIONS,
-            request_checksum_calculation="when_required",  # in a header: not every store takes one behind the body
+            # The checksum goes in a header, because not every store accepts a trailing one.
+            request_checksum_calculation="when_required",
             response_checksum_validation="when_required",
         )
         endpoint, region = self._options.get("endpoint"), self._options.get("region")
@@ -156,15 +165,18 @@ class S3ArchiveStore:
 
     @cached_property
     def _needs_explicit_retention(self) -> bool:
-        """Has it object lock, and no time of its own for that?"""
+        """Whether the bucket has Object Lock enabled without a default retention rule."""
         with self._translate_errors("ObjectLockConfigurationNotFoundError", "NotImplemented", "AccessDenied"):
             found = self._client.get_object_lock_configuration(Bucket=self._bucket)["ObjectLockConfiguration"]
             return found.get("ObjectLockEnabled") == "Enabled" and not found.get("Rule")
         return False
 
     def put(self, name: str, source: BinaryIO) -> bool:
-        """See Shelf. As an upload of one part, which becomes an object by a request of its own: of a plain PUT whose
-        sender dies before the body, SeaweedFS keeps an empty object, and locks it."""
+        """Write an object unless it exists, as a multipart upload with one part.
+
+        The object then appears only with the final request. If the sender of a plain PUT dies before the body,
+        SeaweedFS stores an empty object and locks it.
+        """
         lock: dict[str, object] = {}
         if self._lock_s and self._needs_explicit_retention:
             until = datetime.now(UTC) + timedelta(seconds=min(self._lock_s, 100 * 365 * 86_400))
@@ -190,7 +202,7 @@ class S3ArchiveStore:
         return False
 
     def read(self, name: str, start: int, size: int) -> bytes | None:
-        """See Shelf."""
+        """See `ArchiveStore.read`."""
         with self._translate_errors("InvalidRange"):
             with self._translate_errors("NoSuchKey", raised=("InvalidRange",)):
                 where = f"bytes={start}-{start + max(size, 1) - 1}"
@@ -201,7 +213,7 @@ class S3ArchiveStore:
         return b""
 
     def names(self) -> Iterator[str]:
-        """See Shelf."""
+        """See `ArchiveStore.names`."""
         with self._translate_errors():
             pages = self._client.get_paginator("list_objects_v2")
             for page in pages.paginate(Bucket=self._bucket, Prefix=self._prefix):
@@ -209,7 +221,7 @@ class S3ArchiveStore:
 
     @contextlib.contextmanager
     def _translate_errors(self, *expected: str, raised: tuple[str, ...] = ()) -> Iterator[None]:
-        """Refusals with the `expected` codes end the `with`, and are no errors."""
+        """Convert boto3 errors to `OSError`. Codes in `expected` are suppressed, and codes in `raised` propagate."""
         try:
             from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
         except ImportError:

@@ -1,5 +1,8 @@
-"""The leader writes segments to the archive, in their order. Any step may be done again by the next leader: a file is
-written once, and what is found there is checked in the place of that."""
+"""Writes segments to the archive in order, on the leader.
+
+The next leader can safely repeat any step: each file is written once, and an existing file is verified instead of
+overwritten.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,7 @@ _CHUNK_BYTES: Final = 1 << 20
 
 
 class SegmentArchiver:
-    """Of one voter, for when it leads."""
+    """A voter's archiving job, which runs only while it is the leader."""
 
     def __init__(
         self, coordinator: Coordinator, folder: ArchiveFolder, authorities: CertificateAuthorityTracker
@@ -62,15 +65,15 @@ class SegmentArchiver:
         self._authorities = authorities
         self._checked_at = float("-inf")
         self._written_ahead_to = 0
-        self._written_files: set[str] = set()  # beside segments, by this process
+        self._written_files: set[str] = set()  # Non-segment files that this process has written.
 
     @property
     def progress(self) -> ArchiveProgress:
-        """How far it is written."""
+        """The replicated record of how much of this archive is written."""
         return find_archive(ARCHIVES.of(self._coordinator.state), self.folder.address, self.folder.cluster)[1]
 
     def is_due(self) -> bool:
-        """Is there anything to write, or time for a look whether it is still there?"""
+        """Return whether there is data to write, or it is time to check that the archive still exists."""
         return (
             self._is_behind() or self._coordinator.clock.monotonic() >= self._checked_at + _CHECK_INTERVAL_S
         )
@@ -80,7 +83,7 @@ class SegmentArchiver:
         return progress.written < segments.newest.number or progress.stamps_written < segments.stamped.number
 
     async def step(self) -> None:
-        """Write what there is. Raises ThaiyyalError, OSError."""
+        """Write all pending segments and timestamps. Raises `ThaiyyalError` or `OSError`."""
         self._checked_at = self._coordinator.clock.monotonic()
         await self._check_last_segment_exists()
         for name in ENCLOSED:
@@ -100,8 +103,11 @@ class SegmentArchiver:
             await self._write_stamps()
 
     async def _write_ahead(self, stuck: int) -> None:
-        """While one cannot be read, as when it is on a voter that is away, the records of later ones are put where
-        they are safe. Their seals follow in order."""
+        """Archive the records of the segments after `stuck`, which cannot be read now.
+
+        This protects later records while, for example, the only voter with that segment is down. Their seals are
+        written later, in order.
+        """
         for number in sorted(
             each for each in self._log.segments.unarchived if each > max(stuck, self._written_ahead_to)
         ):
@@ -124,14 +130,14 @@ class SegmentArchiver:
             self._written_files.add(name)
 
     async def _write(self, segment: AuditSegment) -> bool:
-        """With its seal. False: without its records."""
+        """Write a segment and its seal. Return whether the archive has its records too."""
         folder = self.folder
         try:
             if (chain := await self._verify_existing_segment(segment)) is None:
                 chain = await self._write_files(segment)
                 statement = build_statement(segment)
                 seal = sign_chain_head(self._coordinator, chain, segment.number, statement.digest())
-                for name, text in (await self._authorities.files()).items():  # that of this seal among them
+                for name, text in (await self._authorities.files()).items():  # Includes the CA of this seal.
                     await self._put_once(f"{folder.cluster}/authorities/{name}.json", text + b"\n")
                 text = msgspec.json.encode(SignedSegment(statement, seal)) + b"\n"
                 if not await folder.put(folder.name_of(segment, SEAL_SUFFIX), text):
@@ -144,7 +150,9 @@ class SegmentArchiver:
         return chain == CHAIN_COMPLETE
 
     async def _verify_existing_segment(self, segment: AuditSegment) -> str | None:
-        """What a seal that is there says. Raises Damaged."""
+        """Verify an already archived segment and return its seal's `chain`, or None without a seal. Raises
+        `SegmentDamaged`.
+        """
         text = await self.folder.piece(segment, SEAL_SUFFIX, 0, _SEAL_BYTES_MAX)
         if text is None:
             return None
@@ -167,13 +175,14 @@ class SegmentArchiver:
         return head.chain
 
     async def _write_files(self, segment: AuditSegment) -> str:
-        """What its seal is to say."""
+        """Write the segment's records and index if they are available, and return the `chain` value for its seal."""
         if segment.is_gone and (not segment.digest or self._log.is_past_retention(segment)):
             return CHAIN_MISSING
         if segment.archive and not self._log.files.has(segment):
             return CHAIN_ELSEWHERE
         folder = self.folder
-        with self._log.files.drafts() as drafts:  # checked on their way there: no damage goes into an archive
+        # Verify while copying, so that corrupt data is never archived.
+        with self._log.files.drafts() as drafts:
             try:
                 await self._log.finalized.use(segment, lambda copy: _fill(drafts, copy))
             except SegmentUnreadable as error:
@@ -192,7 +201,7 @@ class SegmentArchiver:
         return CHAIN_COMPLETE
 
     async def _existing_block_offsets(self, segment: AuditSegment) -> list[int]:
-        """Of the blocks of records that another leader has written, perhaps with another zlib."""
+        """Return the block offsets of a records file that another leader wrote, possibly with a different zlib."""
         members, at = _GzipMemberScanner(), 0
         while piece := await self.folder.piece(segment, RECORDS, at, _CHUNK_BYTES):
             at += len(piece)
@@ -204,7 +213,7 @@ class SegmentArchiver:
         return members.offsets
 
     async def _write_stamps(self) -> None:
-        """Of segments whose seals are there."""
+        """Write the timestamps of the segments whose seals are already archived."""
         segments, progress = self._log.segments, self.progress
         up_to = min(progress.written, segments.stamped.number)
         if up_to <= progress.stamps_written:
@@ -229,7 +238,7 @@ async def _verify_copy(source: SegmentSource, segment: AuditSegment) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _IndexOverlay:
-    """A folder as it would be with this index: none is written for records that are not the segment's."""
+    """A view of a folder with an index that is not yet written, used to verify existing records before writing it."""
 
     folder: ArchiveFolder
     index: bytes
@@ -255,7 +264,7 @@ def _rewind(*drafts: BinaryIO, are_emptied: bool) -> None:
 
 
 class _GzipMemberScanner:
-    """Where those of a gzip file end."""
+    """Finds the offset at which each member of a gzip file ends."""
 
     def __init__(self) -> None:
         self.offsets = [0]

@@ -1,5 +1,7 @@
-"""From this node to the leader: calls that left no command, gathered for a moment, sent until they are taken. And on a
-voter all that custody.py does."""
+"""Reports API calls that produced no command to the leader, in batches that are retried until accepted.
+
+On a voter, the service also runs the jobs in `maintenance.py`.
+"""
 
 from __future__ import annotations
 
@@ -21,18 +23,18 @@ from node.features.audit.log.status import collect_audit_metrics
 log = logging.getLogger(__name__)
 
 GATHER_S: Final = 1.0
-"""Between reports: one entry of the log each, whatever is refused meanwhile."""
+"""The interval between reports. Each report is one Raft log entry, however many calls it holds."""
 RETRY_S: Final = 5.0
 DRAIN_S: Final = 0.5
-"""At a stop: for the leader to record the calls that were refused last."""
+"""The time allowed at shutdown for the leader to record the last calls."""
 
 
 class AuditReporter(BackgroundService):
-    """Owner of what this node still has to tell."""
+    """Buffers this node's unreported calls and sends them to the leader."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service, including segment maintenance if the node has a coordinator."""
         service = cls(node.node_id, node.call_leader)
         if node.coordinator is not None:
             service._maintenance = AuditMaintenance(node, node.coordinator)
@@ -50,24 +52,24 @@ class AuditReporter(BackgroundService):
         self._maintenance: AuditMaintenance | None = None
 
     def on_audit_event(self, call: ReportedCall) -> None:
-        """Never waits, and is bounded: see Reports."""
+        """Queue a call for the audit log without blocking. `AuditCallBuffer` bounds the memory use."""
         self._buffer.add(call, self._loop.time())
         self._wake.set()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Report calls and run maintenance until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             if self._maintenance is not None:
                 tasks.create_task(self._maintenance.run(), name="audit.custody")
             await self._report_loop()
 
     async def close(self) -> None:
-        """See Part."""
+        """Release the resources of the maintenance jobs."""
         if self._maintenance is not None:
             self._maintenance.close()
 
     def figures(self) -> Mapping[str, Any]:
-        """See Part."""
+        """Return the values of the audit log metrics."""
         return collect_audit_metrics(self._maintenance) if self._maintenance is not None else {}
 
     async def _report_loop(self) -> None:
@@ -86,7 +88,7 @@ class AuditReporter(BackgroundService):
                 await asyncio.sleep(RETRY_S)
 
     async def _send(self) -> None:
-        """What was not taken is sent again as it was; what came meanwhile waits for the next report."""
+        """Send one batch. A failed batch is resent unchanged, and newer calls wait for the next one."""
         async with self._send_lock:
             self._sending = self._sending or self._buffer.take()
             if self._sending:
@@ -96,7 +98,7 @@ class AuditReporter(BackgroundService):
             self._wake.set()
 
     async def drain(self, timeout_s: float = DRAIN_S) -> None:
-        """Tell the rest, if somebody leads."""
+        """Send the remaining calls, giving up if no leader accepts them in time."""
         with contextlib.suppress(TimeoutError, ThaiyyalError):
             async with asyncio.timeout(timeout_s):
                 await self._send()

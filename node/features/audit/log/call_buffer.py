@@ -1,8 +1,8 @@
-"""Calls without a command, most of them refused, on their way to the log.
+"""Buffers calls that produced no command, mostly refused ones, for the audit log.
 
-A flood of denied calls must not become a flood of entries. So many a second are told one by one; what is beyond is
-counted by caller, action and outcome, and those counts are bounded as well. Calls that were done, such as logins,
-have bounds of their own: no flood of refusals hides them. Pure: time is an argument.
+A flood of denied calls must not flood the log. Calls are recorded individually up to a rate limit. The excess is
+counted in a bounded number of groups, by caller, action and outcome. Successful calls, such as logins, have separate
+limits, so that refusals cannot hide them. This module is pure: the time is passed in.
 """
 
 from __future__ import annotations
@@ -15,25 +15,25 @@ from node.caller import Caller
 from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall, clean
 
 SINGLE_PER_S: Final = 5.0
-"""Told one by one from one node: with its own words each is some 300 bytes, so a flood adds 130 MB a day at most."""
+"""The rate of individually recorded calls per node. At about 300 bytes each, a flood adds at most 130 MB a day."""
 SINGLE_BURST: Final = 100.0
 KINDS_MAX: Final = 50
-"""Different ones that are counted apart in one report; the rest is one number."""
+"""The maximum number of groups in one report. All further calls share one count."""
 OTHERS: Final = Caller("many callers", CLUSTER, "", "")
 
 
 class AuditCallBuffer:
-    """What this node has to tell since the last report."""
+    """Collects this node's calls since the last report."""
 
     def __init__(self) -> None:
         self._done, self._refused = _RateLimitedBuffer(DONE), _RateLimitedBuffer("refused")
 
     def add(self, call: ReportedCall, now: float) -> None:
-        """One more. `now`: monotonic seconds."""
+        """Add a call. `now` is monotonic time in seconds."""
         (self._done if call.outcome == DONE else self._refused).add(call, now)
 
     def take(self) -> list[ReportedCall]:
-        """Everything since the last time."""
+        """Remove and return all buffered calls."""
         return [*self._done.take(), *self._refused.take()]
 
     def __bool__(self) -> bool:
@@ -41,7 +41,7 @@ class AuditCallBuffer:
 
 
 class _RateLimitedBuffer:
-    """`outcome`: of the one number for the rest."""
+    """The buffer for either successful or refused calls. `outcome` labels the overflow count."""
 
     def __init__(self, outcome: str) -> None:
         self._outcome = outcome

@@ -1,5 +1,8 @@
-"""Who signs, and the cluster's CAs. When one is replaced, a voter that still has a certificate of the old one vouches
-for the new: so whoever was given the first CA can check all seals since."""
+"""Signs audit seals and tracks the cluster's certificate authorities (CAs).
+
+When a CA is replaced, a voter that still has a certificate from the old CA signs an endorsement of the new one. The
+first CA is therefore enough to verify all later seals.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from node.identity.manager import IdentityManager
 
 
 def sign_chain_head(leader: Coordinator, chain: str, number: int, hash: bytes) -> SignedHead:
-    """With this node's key. Raises Unavailable."""
+    """Return a seal signed with this node's key. Raises `Unavailable`."""
     if leader.signer is None:
         raise Unavailable("this node has no key to sign with")
     try:
@@ -29,7 +32,7 @@ def sign_chain_head(leader: Coordinator, chain: str, number: int, hash: bytes) -
 
 
 class CertificateAuthorityTracker:
-    """Those that this voter has seen."""
+    """Tracks the CAs that this voter has seen."""
 
     def __init__(self, coordinator: Coordinator, identity_manager: IdentityManager) -> None:
         self._coordinator = coordinator
@@ -39,7 +42,7 @@ class CertificateAuthorityTracker:
         identity_manager.add_listener(self._on_identity_change)
 
     def _on_identity_change(self, before: NodeIdentity, current: NodeIdentity) -> None:
-        with suppress(ValueError):  # a key that cannot sign, which `seal_of` says
+        with suppress(ValueError):  # The key cannot sign. `sign_chain_head` reports that.
             signer, wall = signer_of(before), self._coordinator.clock.wall()
             own = _issuer_of(before)
             self._seen.setdefault(fingerprint(own).hex(), ArchivedAuthority(own.decode(), None))
@@ -52,7 +55,7 @@ class CertificateAuthorityTracker:
                 self._seen.setdefault(name, ArchivedAuthority(other.decode(), vouched))
 
     def is_due(self) -> bool:
-        """Does it know of a change that the cluster does not?"""
+        """Return whether this voter has seen a CA change that is not yet replicated."""
         return len(self._seen) > 1 and bool(self._unreplicated())
 
     def _unreplicated(self) -> list[str]:
@@ -60,7 +63,7 @@ class CertificateAuthorityTracker:
         return [name for name in self._seen if (self._cluster, name) not in known]
 
     async def files(self) -> dict[str, bytes]:
-        """Of all, by fingerprint, once the cluster knows those seen here. At the leader."""
+        """Replicate the CAs seen here, then return the files of all CAs by fingerprint. Runs on the leader."""
         for name in self._unreplicated():
             text = msgspec.json.encode(self._seen[name])
             await self._coordinator.propose(StoreAuthority(self._cluster, name, text), size=len(text))
@@ -69,7 +72,7 @@ class CertificateAuthorityTracker:
 
 
 def _issuer_of(identity: NodeIdentity) -> bytes:
-    """The certificate that has signed the node's. Raises ValueError."""
+    """Return the CA certificate that issued the node's certificate. Raises `ValueError`."""
     own = read_certificate(identity.node_cert)
     for each in split_certificates(b"\n".join([identity.chain, identity.ca_cert, *identity.also_trusted])):
         if is_issued_by(own, each):

@@ -1,5 +1,8 @@
-"""What every voter does with the segments that the leader has cut: it packs them from its own rows, or copies them, and
-lets go of what it has no room or time for."""
+"""Maintains the finalized segments on a voter's disk.
+
+Each voter packs segments from its own rows or copies them from another source. It deletes those that have expired or do
+not fit its disk budget.
+"""
 
 from __future__ import annotations
 
@@ -33,34 +36,35 @@ from node.features.audit.log.verification.timestamp_verifier import verify_times
 log = logging.getLogger(__name__)
 
 _PLAN_INTERVAL_S: Final = 60.0
-"""Between looks at ages and free space, when no segment has changed."""
+"""The interval between checks of age and free space while no segment changes."""
 _COPY_S: Final = 5.0
-"""Of copying at a stretch: then new segments are packed first."""
+"""The time after which copying pauses, so that new segments are packed first."""
 _SLICE: Final = 1_000
 
 
 class LocalSegmentManager:
-    """Of one voter."""
+    """Packs, copies and deletes the segment files of one voter."""
 
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
         self._log = coordinator.audit_log
         self._files = coordinator.audit_log.files
         self.unpackable: set[int] = set()
-        """Segments that the rows here do not give."""
+        """The segments that cannot be reproduced from the local rows."""
         self.unobtainable: set[int] = set()
-        """Those that it would keep, and nobody could give it."""
+        """The segments that this voter should store, but that no source could provide."""
         self.budget = SegmentDiskBudget(*[coordinator.settings.audit_disk_bytes] * 2)
         self.retained: list[AuditSegment] = []
         self._missing: list[AuditSegment] = []
-        self._unstamped: set[int] = set()  # nobody had their stamps
-        self._released = -1  # the start of history.db
+        self._unstamped: set[int] = set()  # Segments whose timestamp no source had.
+        self._released = -1  # The record number at which history.db starts.
         self._newest_planned = 0
-        self._complete_table: object = None  # the table that was planned for when history.db had no gap
+        # The segment table of the last plan, if history.db had no gap then.
+        self._complete_table: object = None
         self._planned: tuple[object, float] = None, 0.0
 
     def is_complete(self) -> bool:
-        """Has it what it would keep of that which no archive has?"""
+        """Return whether this voter has every obtainable, unarchived segment that it should retain."""
         if not self._log.segments:
             return True
         return self._complete_table is self._log.segments and not any(
@@ -73,7 +77,7 @@ class LocalSegmentManager:
         return id(segments), segments.revision, len(self._files.damaged)
 
     def is_due(self) -> bool:
-        """Is there anything to do?"""
+        """Return whether there is work for `step`."""
         version, at = self._planned
         if not self._log.segments:
             return False
@@ -89,7 +93,9 @@ class LocalSegmentManager:
         )
 
     async def step(self) -> None:
-        """Raises ThaiyyalError, OSError, sqlite3.Error."""
+        """Apply retention, then pack or copy missing segments. Raises `ThaiyyalError`, `OSError` or
+        `sqlite3.Error`.
+        """
         whole = self._log.segments if self._coordinator.stores.is_complete else None
         self._released = (await self._log.start()).number
         await self._plan()
@@ -98,7 +104,7 @@ class LocalSegmentManager:
         await self._pack_local_rows()
         await self._copy()
 
-    # ---- what is kept -----------------------------------------------------------------------------------------
+    # ---- retention -----------------------------------------------------------------------------------------
 
     async def _plan(self) -> None:
         version, now = self._version(), self._coordinator.clock.monotonic()
@@ -121,13 +127,14 @@ class LocalSegmentManager:
         )
         self._missing = [each for each in fetched if each.digest and not self._is_stored(each)]
         self._planned = version, now
-        # A file with a later number is of a cut that is under way, or that a replica behind its disk learns of soon.
+        # Leave files with a higher number. Their segment is being finalized, or the replicated state lags the disk and
+        # will include it soon.
         newest, names = known[0].number, {each.name for each in self.retained}
         self._newest_planned = newest
         await files.remove(sorted(name for name in files.names() - names if int(name[:10]) <= newest))
 
     async def _newest_first(self) -> list[AuditSegment]:
-        """As far back as one could be kept."""
+        """Return the segments, newest first, back to the oldest that could be retained."""
         segments, found = self._log.segments, []
         restored = segments.gone.intersection(int(name[:10]) for name in self._files.names())
         remaining_bytes, oldest = (
@@ -140,7 +147,7 @@ class LocalSegmentManager:
                 number < oldest and (remaining_bytes < 0 or self._log.is_past_retention(segment))
             ):
                 break
-            if number in restored:  # its files were put back
+            if number in restored:  # Its files were restored.
                 segment = replace(segment, is_gone=False)
             found.append(segment)
             remaining_bytes -= 0 if segment.is_gone else segment.size
@@ -158,10 +165,13 @@ class LocalSegmentManager:
             if segment.number in stamps and not self._files.has_stamp(segment):
                 await self._files.store_stamp(segment, stamps[segment.number].answer)
 
-    # ---- from the own rows ------------------------------------------------------------------------------------
+    # ---- packing local rows --------------------------------------------------------------------------------
 
     async def _pack_local_rows(self) -> None:
-        """Rows go only when their segment is on the disk, or is not to be, or they do not give it."""
+        """Pack finalized segments from history.db and delete their rows.
+
+        Rows are deleted only if their segment is on disk, is not to be retained, or cannot be reproduced from them.
+        """
         stores = self._coordinator.stores
         if not stores.is_complete or self._released >= self._log.segments.newest.last:
             return
@@ -180,10 +190,10 @@ class LocalSegmentManager:
             ):
                 await self._pack(segment)
             while not await stores.release_audit(ChainPosition(segment.last, segment.hash)):  # noqa: ASYNC110
-                await asyncio.sleep(0.01)  # flushes go first
+                await asyncio.sleep(0.01)  # Let flushes go first.
             before, self._released = self._released, (await self._log.start()).number
             if self._released == before:
-                return  # a backup is being made
+                return  # A backup is in progress.
 
     async def _pack(self, segment: AuditSegment) -> None:
         before = replace(BEFORE_ALL, number=segment.number - 1, last=segment.first - 1, hash=segment.previous)
@@ -201,7 +211,7 @@ class LocalSegmentManager:
                 extra={"event": "audit.changed_on_disk", "segment": segment.number, "what": str(error)},
             )
 
-    # ---- from others ------------------------------------------------------------------------------------------
+    # ---- copying from other sources ------------------------------------------------------------------------
 
     async def _copy(self) -> None:
         end_at, failure = self._coordinator.clock.monotonic() + _COPY_S, None
@@ -237,11 +247,13 @@ class LocalSegmentManager:
 
 
 class AuditRowsTruncated(Unavailable):
-    """Retention has taken rows while they were packed."""
+    """Retention deleted rows while they were being packed."""
 
 
 async def read_record_blocks(coordinator: Coordinator, after: int, last: int) -> AsyncIterator[list[bytes]]:
-    """Texts in history.db, a block at a time. Raises CutOff, Conflict."""
+    """Yield record texts from history.db, one block at a time. Raises `AuditRowsTruncated`, `SegmentDamaged` or
+    `Conflict`.
+    """
     for at in range(after, last, BLOCK_RECORDS):
         found = await coordinator.audit_log.read_rows(at, last)
         if found.start.number != at:
@@ -252,7 +264,10 @@ async def read_record_blocks(coordinator: Coordinator, after: int, last: int) ->
 
 
 async def load_timestamp(coordinator: Coordinator, segment: AuditSegment) -> bytes | None:
-    """From whoever has it. None: nobody. Raises Unavailable when somebody who may have it cannot be asked."""
+    """Return the segment's timestamp from any source, or None if none has it.
+
+    Raises `Unavailable` if it is not found and a source that may have it is unreachable.
+    """
     if (stamp := STAMPS.of(coordinator.state).get(segment.number)) is not None:
         return stamp.answer
     audit, trouble = coordinator.audit_log, ""

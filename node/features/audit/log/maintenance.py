@@ -1,5 +1,8 @@
-"""All that a voter does for the audit log in the background. Each chore runs once at a time, and none waits for
-another; one that fails is tried again, and says why."""
+"""Runs a voter's background jobs for the audit log.
+
+Jobs are independent of each other, and at most one run of each is active. A failed job reports its error and is
+retried.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ log = logging.getLogger(__name__)
 
 RETRY_S_MAX: Final = 30.0
 FAILS_AFTER_S: Final = 60.0
-"""What has failed for so long is worth a record."""
+"""An archive or timestamp failure that lasts this long is recorded in the audit log."""
 _FINALIZE_POLL_S: Final = 0.05
 
 _by_coordinator: Final[WeakKeyDictionary[Coordinator, AuditMaintenance]] = WeakKeyDictionary()
@@ -53,7 +56,7 @@ _by_coordinator: Final[WeakKeyDictionary[Coordinator, AuditMaintenance]] = WeakK
 
 @dataclass(slots=True)
 class AuditMaintenanceJob:
-    """`problem`: why it failed the last time; "" if it did not."""
+    """A background job and its retry state. `problem` is the error of the last run, or "" if it succeeded."""
 
     is_due: Callable[[], bool]
     work: Callable[[], Awaitable[Any]]
@@ -67,14 +70,14 @@ class AuditMaintenanceJob:
 
 
 def get_audit_maintenance(leader: Coordinator) -> AuditMaintenance:
-    """That of its node. Raises Unavailable."""
+    """Return the `AuditMaintenance` of the leader's node. Raises `Unavailable` during startup and shutdown."""
     if leader not in _by_coordinator:
         raise Unavailable("this node is starting or stopping")
     return _by_coordinator[leader]
 
 
 class AuditMaintenance:
-    """Of one voter."""
+    """Schedules the audit log jobs of one voter."""
 
     def __init__(self, node: NodeContext, coordinator: Coordinator) -> None:
         self._node = node
@@ -114,13 +117,16 @@ class AuditMaintenance:
         _by_coordinator[coordinator] = self
 
     def close(self) -> None:
-        """After `run` has ended."""
+        """Release resources. Call this after `run` has ended."""
         _by_coordinator.pop(self.coordinator, None)
         self._archives.close()
 
     def _remote_sources(self, segment: AuditSegment) -> list[SegmentSource]:
-        """The archive that has it comes first: a voter may be away, and has mostly let go of the same segments. Any
-        other may have it too, as that of the cluster which this one was restored from."""
+        """Return the remote sources of a segment, in the order in which to try them.
+
+        The archive that is known to have it comes first, because other voters may be down and have usually deleted the
+        same segments. Other archives may have it too, such as that of the cluster from which this one was restored.
+        """
         node, archives = self._node, ARCHIVES.of(self.coordinator.state)
         found: list[SegmentSource] = [
             VoterSegmentSource(node.calls, id) for id in sorted(node.voters() - {node.node_id})
@@ -136,7 +142,10 @@ class AuditMaintenance:
         return found
 
     async def finalize_open_segment(self) -> AuditSegment:
-        """End the open segment whatever it has; the one with its last record. Raises Unavailable, NotLeader."""
+        """Finalize the open segment whatever its size, and return the segment that holds its last record.
+
+        Raises `Unavailable` or `NotLeader`.
+        """
         coordinator, job = self.coordinator, self.jobs["cutting"]
         self.finalizer.requested_up_to = up_to = coordinator.state.audit.number
         job.next_at, failures = 0.0, job.failures
@@ -152,7 +161,7 @@ class AuditMaintenance:
         return segment
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Start jobs as they become due, until cancelled."""
         coordinator = self.coordinator
         async with asyncio.TaskGroup() as running:
             while True:
@@ -175,7 +184,7 @@ class AuditMaintenance:
             await job.work()
         except NotLeader:
             pass
-        except Exception as error:  # the cluster's work is not stopped for a fault in this
+        except Exception as error:  # A failed job must not stop the cluster's work.
             now = self.coordinator.clock.monotonic()
             if not job.problem:
                 job.failing_since = now
@@ -193,7 +202,7 @@ class AuditMaintenance:
             job.is_running = False
 
     def _status_changes(self) -> list[RecordExternalServiceStatus]:
-        """What the log does not say yet of archive and time stamps."""
+        """Return the archive and timestamp status changes that are not yet in the audit log."""
         known, now = EXTERNAL_SERVICES.of(self.coordinator.state), self.coordinator.clock.monotonic()
         changes = []
         for service, address in self.addresses.items():
@@ -219,6 +228,6 @@ class AuditMaintenance:
 
 
 def _redact_url(address: str) -> str:
-    """Without what may be a secret."""
+    """Return the URL without the parts that may hold a secret."""
     parts = urlsplit(address)
     return address and f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}"

@@ -1,4 +1,4 @@
-"""Of segments, archive and time stamps; `status.py` counts it."""
+"""Metrics for audit segments, the archive and timestamps. `status.py` computes the values."""
 
 from __future__ import annotations
 

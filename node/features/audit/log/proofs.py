@@ -1,4 +1,4 @@
-"""The proof that one record is in the log."""
+"""Builds the proof that one record is in the audit log."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ from node.features.audit.log.maintenance import get_audit_maintenance
 
 
 async def build_inclusion_proof(leader: Coordinator, number: int, tenant: str | None) -> InclusionProof:
-    """Of a record of this tenant; None: of any. Raises NotFound, Unavailable, Conflict."""
+    """Return the proof for a record of `tenant`, or of any tenant if that is None.
+
+    Raises `NotFound`, `Unavailable` or `Conflict`.
+    """
     log = leader.audit_log
     head = await log.head()
     if not 1 <= number <= head.number:

@@ -1,7 +1,7 @@
-"""The audit log: lists, signed exports, proofs, and what nodes tell of calls that left no command.
+"""Leader requests that list, export and prove audit records, and record calls that produced no command.
 
-Nothing is signed that was changed on a disk: an export is followed to what the replicated state knows of the chain, and
-the history of an execution is compared with that of another voter.
+Data is checked for tampering on disk before it is signed. An export's chain is verified against the replicated state,
+and an execution's history is compared with another voter's copy.
 """
 
 from __future__ import annotations
@@ -50,20 +50,23 @@ _encode_event: Final = msgspec.json.Encoder().encode
 
 
 class AuditFilter(Struct, frozen=True, array_like=True, kw_only=True):
-    """Which records; an empty text means any. `tenant` None: of all tenants, and what belongs to none."""
+    """Selects audit records. An empty string matches anything.
+
+    If `tenant` is None, the records of all tenants and of the cluster itself match.
+    """
 
     tenant: str | None
     who: str = ""
-    """A part of the subject."""
+    """A substring of the caller's subject."""
     action: str = ""
     target: str = ""
     refused: bool = False
     since: float = 0.0
     until: float = 0.0
-    """0: no end."""
+    """The end time, or 0 for no limit."""
 
     def to_reader_filter(self) -> AuditRecordFilter:
-        """For the reader of the log."""
+        """Convert this filter to the form that the audit log reader takes."""
         return AuditRecordFilter(
             tenant=self.tenant,
             who=self.who,
@@ -76,21 +79,24 @@ class AuditFilter(Struct, frozen=True, array_like=True, kw_only=True):
 
 
 class AuditPage(Struct, frozen=True, array_like=True):
-    """Canonical texts, newest first. `cursor`: where to go on; there may be one after a page with few records."""
+    """A page of canonical record texts, newest first. Even a short page may have a `cursor` for the next one."""
 
     records: list[Plain]
     cursor: int | None
 
 
 class AuditExportChunk(Struct, frozen=True, array_like=True):
-    """Some lines of an export (verify.py). `next` asks for what follows; None: this was the end."""
+    """Some lines of an export, in the format of `verification/export_verifier.py`.
+
+    `next` is the query for the following chunk, or None at the end.
+    """
 
     lines: Plain
     next: ExportAudit | ExportHistory | None
 
 
 class ListAudit(Query[AuditPage], frozen=True, tag=1):
-    """Records below number `below`."""
+    """List the records whose number is less than `below`."""
 
     method = "engine.audit"
     asked_by = "any node"
@@ -106,8 +112,11 @@ class ListAudit(Query[AuditPage], frozen=True, tag=1):
 
 
 class ExportAudit(Query[AuditExportChunk], frozen=True, tag=2):
-    """`after` -1: the first piece. `up_to` 0: as far as there is. Only the times of the filter count, and its tenant:
-    of others' records the hashes are told."""
+    """Get one chunk of an audit export.
+
+    `after` is -1 for the first chunk, and `up_to` is 0 for no limit. Only the filter's times and tenant apply. Records
+    of other tenants are exported as hashes.
+    """
 
     method = "engine.audit"
     asked_by = "any node"
@@ -145,9 +154,10 @@ class ExportAudit(Query[AuditExportChunk], frozen=True, tag=2):
 
 
 class ExportHistory(Query[AuditExportChunk], frozen=True, tag=3):
-    """The events of an execution, behind `after`, where their chain has this hash. Raises NotFound.
+    """Export an execution's events that follow event `after`, where the chain has `hash`. Raises `NotFound`.
 
-    The chain is made here, from what is kept of the execution: it proves that nothing was changed since."""
+    The chain is built at export time from the stored execution, so it proves that nothing has changed since the export.
+    """
 
     method = "engine.audit"
     asked_by = "any node"
@@ -174,7 +184,7 @@ class ExportHistory(Query[AuditExportChunk], frozen=True, tag=3):
 
 
 class ProveAuditRecord(Query[Plain], frozen=True, tag=4):
-    """The proof of a record, as its JSON. `tenant` None: it may be of any."""
+    """Get a record's inclusion proof as JSON. If `tenant` is None, the record may belong to any tenant."""
 
     method = "engine.audit"
     asked_by = "any node"
@@ -187,7 +197,7 @@ class ProveAuditRecord(Query[Plain], frozen=True, tag=4):
 
 
 class GetAuditStatus(Query[AuditStatus], frozen=True, tag=5):
-    """`is_whole`: for who may see the records of all tenants."""
+    """Get the audit log status. `is_whole` adds the details for callers who may see the records of all tenants."""
 
     method = "engine.audit"
     asked_by = "any node"
@@ -198,7 +208,7 @@ class GetAuditStatus(Query[AuditStatus], frozen=True, tag=5):
 
 
 class FinalizeAuditSegment(Mutation[SegmentStatement], frozen=True, tag=229):
-    """End the open segment. The record of this call is its last."""
+    """Finalize the open segment, with the audit record of this call as its last record."""
 
     asked_by = "any node"
     feature_level = LEVEL
@@ -209,7 +219,7 @@ class FinalizeAuditSegment(Mutation[SegmentStatement], frozen=True, tag=229):
 
 
 class RecordAuditCalls(Mutation[None], frozen=True, tag=80):
-    """Record calls that left no command. After an error of unknown outcome they may be there twice."""
+    """Record calls that produced no command. A retry after an in-doubt write may record them twice."""
 
     asked_by = "any node"
     node: str
@@ -225,7 +235,10 @@ class RecordAuditCalls(Mutation[None], frozen=True, tag=80):
 async def stream_export(
     call_leader: LeaderCaller, first: ExportAudit | ExportHistory
 ) -> AsyncIterator[bytes]:
-    """Pieces of a signed export, oldest record first. Another leader may go on with it: all have the same chain."""
+    """Yield the chunks of a signed export, oldest record first.
+
+    The export survives a change of leader, because all voters have the same chain.
+    """
     query: ExportAudit | ExportHistory | None = first
     while query is not None:
         chunk: AuditExportChunk = await call_leader(query)
@@ -233,7 +246,7 @@ async def stream_export(
         query = chunk.next
 
 
-# ---- at the leader ---------------------------------------------------------------------------------------------------
+# ---- leader-side helpers -----------------------------------------------------------------------------------
 
 
 def _signed_head_line(leader: Coordinator, chain: str, number: int, hash: bytes) -> bytes:
@@ -241,7 +254,7 @@ def _signed_head_line(leader: Coordinator, chain: str, number: int, hash: bytes)
 
 
 async def _check_no_gaps(leader: Coordinator, after: int, up_to: int) -> None:
-    """An export is one chain. Raises Conflict."""
+    """Raise `Conflict` if records in the range are missing, because an export must be one unbroken chain."""
     for first, last in await leader.audit_log.deleted_ranges():
         if after < first <= up_to:
             segment = leader.audit_log.segments.find_by_record(last)
@@ -253,7 +266,7 @@ async def _check_no_gaps(leader: Coordinator, after: int, up_to: int) -> None:
 
 
 async def _compare_with_other_voter(leader: Coordinator, x: Execution) -> None:
-    """Has another voter the same history? If none can be asked, this one counts."""
+    """Raise an error if another voter has a different history. If none is reachable, trust the local copy."""
     if leader.fetch_record is None:
         return
     try:
@@ -266,8 +279,10 @@ async def _compare_with_other_voter(leader: Coordinator, x: Execution) -> None:
 
 
 def _event_text(event: ExecutionEvent) -> bytes:
-    """An event as a record of a chain: what has no value is left out. It is the same for all readers, and outlasts an
-    erasure: so it has masks."""
+    """Encode an event as a chain record, omitting empty fields.
+
+    Classified values are masked, because an export is the same for all readers and outlives an erasure.
+    """
     head = {"number": event.seq, "at": int(event.time * 1000), "type": event.type}
     more = {"step": event.step, "path": event.path, "attempt": event.attempt, "detail": event.detail}
     text = _encode_event(head | {name: value for name, value in more.items() if value})

@@ -1,4 +1,4 @@
-"""Which segments a voter keeps on its disk. No I/O."""
+"""Decides which segments a voter retains on its disk. Does no I/O."""
 
 from __future__ import annotations
 
@@ -8,26 +8,31 @@ from typing import Final, NamedTuple
 from node.coordinator.state.audit.audit_segments import AuditSegment
 
 RESERVE_BYTES: Final = 1 << 30
-"""Of a disk, or a tenth of a small one: left to the cluster's work."""
+"""The disk space reserved for the cluster's other work. At most a tenth of the disk is reserved."""
 FETCHED_SHARE: Final = 0.9
-"""What is copied from others fits this part of the room: else a disk whose free space wavers would copy and delete the
-same segment again and again."""
+"""The fraction of the budget within which missing segments are fetched.
+
+Without this margin, fluctuating free space would cause the same segment to be copied and deleted repeatedly.
+"""
 
 
 class SegmentDiskBudget(NamedTuple):
-    """Bytes for all segments, and for those that no archive has."""
+    """The byte limits for all segments and for unarchived segments."""
 
     all: float
     unarchived: float
 
     def scaled(self, share: float) -> SegmentDiskBudget:
-        """A part of it."""
+        """Return the budget multiplied by `share`."""
         return SegmentDiskBudget(self.all * share, self.unarchived * share)
 
 
 def compute_disk_budget(allowed: int, *, used: int, free: int, total: int) -> SegmentDiskBudget:
-    """`used`: by segments. On a disk that fills up they give way; but those that no archive has only down to a tenth of
-    it: then something else fills it, and giving them up would not help for long."""
+    """Return the disk budget for segments, which currently occupy `used` bytes.
+
+    The budget shrinks as the disk fills, but for unarchived segments only down to a tenth of the disk. At that point
+    something else is filling the disk, and deleting them would not help for long.
+    """
     fits = used + free - min(RESERVE_BYTES, total // 10)
     return SegmentDiskBudget(min(allowed, fits), min(allowed, max(fits, total // 10)))
 
@@ -39,8 +44,11 @@ def select_retained(
     *,
     has_archive: bool,
 ) -> list[AuditSegment]:
-    """Of these, newest first. What an archive has goes first, then the oldest; what waits for an archive has no age.
-    The newest of the others is kept however big it is."""
+    """Return the segments to retain. `segments` must be ordered newest first.
+
+    Archived segments are evicted first, then the oldest. A segment that is waiting to be archived does not expire. The
+    newest unarchived candidate is retained whatever its size.
+    """
     unarchived: list[AuditSegment] = []
     archived: list[AuditSegment] = []
     for segment in segments:

@@ -1,4 +1,4 @@
-"""The leader ends segments, and says when one is gone."""
+"""Finalizes audit segments and records the loss of segments, on the leader."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ log = logging.getLogger(__name__)
 
 HOUR_MS: Final = 3_600_000
 _COUNT_MIN: Final = 10_000
-_DROPPED_MAX: Final = 500  # segments in one command
+_DROPPED_MAX: Final = 500  # Segments per command.
 _LOSS_CHECK_INTERVAL_S: Final = 10.0
 
 
 class SegmentFinalizer:
-    """Of one voter, for when it leads."""
+    """A voter's jobs for finalizing segments and detecting losses. They run only while it is the leader."""
 
     def __init__(self, coordinator: Coordinator, disk: LocalSegmentManager, node_caller: Caller) -> None:
         self._coordinator = coordinator
@@ -34,17 +34,18 @@ class SegmentFinalizer:
         self._disk = disk
         self._node_caller = node_caller
         self.requested_up_to = 0
-        """Somebody wants the records up to here sealed before their time."""
-        self._hour = -1, 0  # of the open segment: the record before it, and when its hour ends
+        """The record number up to which a caller has requested early finalization."""
+        # The number of the record before the open segment, and the end of that segment's hour in milliseconds.
+        self._hour = -1, 0
         self._loss_checked_at = float("-inf")
         self.lost_total = 0
-        self._missed_at = float("-inf")  # when records were last found gone before their cut
+        self._missed_at = float("-inf")  # When records were last found deleted before they were finalized.
         settings = coordinator.settings
         self._count_max = min(settings.audit_segment_max, max(settings.audit_rows_max // 2, _COUNT_MIN))
-        """Before retention by count comes to their rows."""
+        """The record limit of a segment, chosen to finalize rows before count-based retention deletes them."""
 
     def is_due(self) -> bool:
-        """May the open segment have to end?"""
+        """Return whether the open segment may need to be finalized."""
         coordinator, last_finalized = self._coordinator, self._log.segments.newest.last
         count = coordinator.state.audit.number - last_finalized
         if not count or not coordinator.history_complete:
@@ -53,19 +54,19 @@ class SegmentFinalizer:
         return is_over or last_finalized < self.requested_up_to or count >= self._count_max
 
     async def step(self) -> None:
-        """End what is due. Raises ThaiyyalError, OSError."""
+        """Finalize all segments that are due. Raises `ThaiyyalError` or `OSError`."""
         now = self._coordinator.cluster_clock.now()
-        head = await self._log.head(is_patient=True)  # once: in an overload a flush takes long
+        head = await self._log.head(is_patient=True)  # Read once, because a flush is slow under overload.
         while self.is_due() and await self._finalize_next(head, now):
             pass
 
     async def _finalize_next(self, head: ChainPosition, now: float) -> bool:
-        """One segment, if it was due when the chain stood there."""
+        """Finalize one segment if it was due when the chain was at `head`. Return whether one was finalized."""
         coordinator, before = self._coordinator, self._log.segments.newest
         found = await self._log.read_rows(before.last, before.last + 1)
         if found.start.number > before.last:
             again_at = self._missed_at + (1 if before.last < self.requested_up_to else HOUR_MS / 1000)
-            if now < again_at:  # where very few are kept, some go with each flush
+            if now < again_at:  # With very low retention, every flush deletes some records.
                 self._hour = before.last, int(again_at * 1000)
                 return False
             self._missed_at = now
@@ -96,10 +97,10 @@ class SegmentFinalizer:
         await coordinator.propose(AddFinalizedSegment(segment))
         return True
 
-    # ---- what nobody has --------------------------------------------------------------------------------------
+    # ---- lost segments -------------------------------------------------------------------------------------
 
     def is_loss_check_due(self) -> bool:
-        """Is it time to ask the others for what is not here, or to tell of what is here again?"""
+        """Return whether it is time to look for missing segments elsewhere, or to record restored ones."""
         segments = self._log.segments
         if self._coordinator.clock.monotonic() < self._loss_checked_at + _LOSS_CHECK_INTERVAL_S:
             return False
@@ -112,7 +113,10 @@ class SegmentFinalizer:
         return [each for each in self._disk.retained if each.number in gone and self._log.files.has(each)]
 
     async def drop_lost(self) -> None:
-        """The oldest ones, as far as no voter has them; and those that were asked for in vain."""
+        """Record restored segments, then drop the unarchived segments that no source has.
+
+        The candidates are the oldest segments and those that this voter failed to fetch.
+        """
         segments = self._log.segments
         for segment in reversed(self._restored_segments()):
             await self._log.finalized.use(segment, lambda copy: copy.check())
@@ -130,14 +134,17 @@ class SegmentFinalizer:
                 await self._drop(lost)
 
     def _is_premature_loss(self, segment: AuditSegment) -> bool:
-        """Would retention not have taken it? The time of one that was never cut is not known."""
+        """Return whether retention would still have required the segment.
+
+        The time of a segment that was never packed is unknown.
+        """
         settings = self._coordinator.settings
         if not segment.digest and settings.audit_keep_s * 1000 > HOUR_MS:
             segment = replace(segment, until=int(self._coordinator.cluster_clock.now() * 1000))
         return bool(settings.audit_archive) or not self._log.is_past_retention(segment)
 
     async def _is_lost(self, segment: AuditSegment) -> bool:
-        """A copy that is damaged is no loss: who can mend it, or is to see it, has it still."""
+        """Return whether no source has the segment. A corrupt copy is no loss, as it can be repaired or inspected."""
         start = await self._log.start()
         if start.number < segment.last or not self._coordinator.history_complete:
             return False
@@ -152,7 +159,7 @@ class SegmentFinalizer:
             DropSegments(lost[0].number, lost[-1].number, records), caller=self._node_caller
         )
         self._loss_checked_at = float("-inf")
-        if records and (lost[0].digest or lost[0].number > 1):  # else an earlier version has cut them off
+        if records and (lost[0].digest or lost[0].number > 1):  # Otherwise an earlier release deleted them.
             self.lost_total += lost[-1].last - lost[0].first + 1
             log.error(
                 "records of the audit log are gone before their time, and no archive has them",
@@ -161,7 +168,7 @@ class SegmentFinalizer:
 
 
 def _missing_segment(before: AuditSegment, end: ChainPosition) -> AuditSegment:
-    """Records that were gone before they could be cut."""
+    """Return a placeholder segment for records that were deleted before they could be finalized."""
     return replace(
         BEFORE_ALL,
         number=before.number + 1,

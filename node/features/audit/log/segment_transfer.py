@@ -1,4 +1,4 @@
-"""Voters give each other the files of segments."""
+"""Transfers segment files between voters."""
 
 from __future__ import annotations
 
@@ -32,18 +32,18 @@ class _RangeRequest(Struct, array_like=True, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class VoterSegmentSource:
-    """Another one, as a `Source`."""
+    """A `Source` that reads from another voter."""
 
     calls: PeerRpc
     node_id: str
 
     @property
     def where(self) -> str:
-        """See Source."""
+        """The name of this source in error messages."""
         return f"node {self.node_id}"
 
     async def piece(self, segment: AuditSegment, end: str, start: int, size: int) -> bytes | None:
-        """See Source."""
+        """Read a byte range of a segment file, or return None if the voter does not have the file."""
         request = msgspec.msgpack.encode(_RangeRequest(segment.name + end, start, size))
         found = bytearray()
         try:
@@ -60,7 +60,11 @@ class VoterSegmentSource:
 async def serve_segment_range(
     coordinator: Coordinator, unpackable: set[int], caller: str, payload: bytes
 ) -> AsyncIterator[bytes]:
-    """Nothing: this node has no such file, and will make none. `unfit`: segments that its rows do not give."""
+    """Stream a byte range of a segment file to another voter.
+
+    An empty stream means that this node has no such file and will not create it. `unpackable` holds the segments that
+    cannot be reproduced from the local rows.
+    """
     try:
         request = msgspec.msgpack.decode(payload, type=_RangeRequest)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:

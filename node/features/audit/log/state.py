@@ -1,4 +1,4 @@
-"""What the cluster knows of its audit log beside the segments: archives, time stamps, its CAs, what is failing."""
+"""Replicated audit log metadata: archives, timestamps, CAs and the status of external services."""
 
 from __future__ import annotations
 
@@ -15,36 +15,39 @@ from node.coordinator.state.tables import Rows, Table
 
 LEVEL: Final = 9
 STORED_STAMPS_MAX: Final = 32
-"""The newest are in the state, so that none is lost with a leader; each voter makes files of them."""
+"""The number of recent timestamps that are replicated, so that none is lost with a leader.
+
+Each voter also writes them to files.
+"""
 ARCHIVES_MAX: Final = 1_000
 
 ExternalAuditService = Literal["Archive", "Stamps"]
 
 
 class ArchiveProgress(Struct, array_like=True, frozen=True):
-    """The folder `cluster` at an address, and how far it is written. Of the cluster."""
+    """The write progress of the folder `cluster` in the archive at `address`. The row is cluster-wide."""
 
     address: str
     cluster: str
-    written: int = 0  # the number of a segment
+    written: int = 0  # A segment number.
     stamps_written: int = 0
 
 
 class ExternalServiceStatus(Struct, array_like=True, frozen=True):
-    """Where archive or time stamps go by the last word of a leader, and whether that fails. Of the cluster."""
+    """The location and health of the archive or timestamp authority, as last reported by a leader. Cluster-wide."""
 
     address: str = ""
     fails: bool = False
 
 
 class StoredAuthority(Struct, array_like=True, frozen=True):
-    """The file of a CA in an archive. Of the cluster."""
+    """The content of a CA's file in an archive. The row is cluster-wide."""
 
     text: bytes
 
 
 class StoredTimestamp(Struct, array_like=True, frozen=True):
-    """What an authority has answered. Of the cluster."""
+    """The response of a timestamp authority. The row is cluster-wide."""
 
     answer: bytes
 
@@ -67,7 +70,7 @@ AUTHORITIES: Final = Table(
 def find_archive(
     archives: Rows[int, ArchiveProgress], address: str, cluster: str
 ) -> tuple[int, ArchiveProgress]:
-    """With its number; the next free one if nothing was written there."""
+    """Return an archive's number and progress. An unknown archive gets the next free number."""
     for number, each in archives.items():
         if (each.address, each.cluster) == (address, cluster):
             return number, each
@@ -75,7 +78,7 @@ def find_archive(
 
 
 class AddFinalizedSegment(InternalCommand, frozen=True, tag=223):
-    """The leader has packed the oldest records of the open segment, or has found them gone."""
+    """Add a segment after the leader has packed the oldest open records, or found them deleted."""
 
     feature_level = LEVEL
     segment: AuditSegment
@@ -89,7 +92,10 @@ class AddFinalizedSegment(InternalCommand, frozen=True, tag=223):
 
 
 class DropSegments(Command, frozen=True, tag=224):
-    """No voter has these any more, and no archive. `records`: "801-950", where that was before their time."""
+    """Record that no voter and no archive has these segments any more.
+
+    `records` is a range such as "801-950" if the loss was premature, and empty otherwise.
+    """
 
     feature_level = LEVEL
     first: int
@@ -113,7 +119,7 @@ class DropSegments(Command, frozen=True, tag=224):
 
 
 class RestoreSegment(Command, frozen=True, tag=252):
-    """The leader has the files of one that was gone: somebody has put them back."""
+    """Record that the files of a lost segment were restored on the leader."""
 
     feature_level = LEVEL
     number: int
@@ -130,8 +136,10 @@ class RestoreSegment(Command, frozen=True, tag=252):
 
 
 class RecordArchiveProgress(InternalCommand, frozen=True, tag=225):
-    """An archive has the seals up to `written`, and the stamps up to `stamps_written`. `is_whole`: and the records of
-    segment `written`."""
+    """Record that an archive has the seals up to `written` and the timestamps up to `stamps_written`.
+
+    `is_whole` means that it also has the records of segment `written`.
+    """
 
     feature_level = LEVEL
     archive: ArchiveProgress
@@ -152,7 +160,7 @@ class RecordArchiveProgress(InternalCommand, frozen=True, tag=225):
 
 
 class StoreTimestamp(InternalCommand, frozen=True, tag=226):
-    """Segments are stamped in their order, and once."""
+    """Store a segment's timestamp. Duplicate and out-of-order timestamps are ignored."""
 
     feature_level = LEVEL
     segment: int
@@ -170,7 +178,7 @@ class StoreTimestamp(InternalCommand, frozen=True, tag=226):
 
 
 class StoreAuthority(InternalCommand, frozen=True, tag=227):
-    """The first word about a CA stays."""
+    """Store a CA's file. The first version is never replaced."""
 
     feature_level = LEVEL
     cluster: str
@@ -184,7 +192,7 @@ class StoreAuthority(InternalCommand, frozen=True, tag=227):
 
 
 class RecordExternalServiceStatus(Command, frozen=True, tag=228):
-    """Archive or time stamps have begun, ended, been failing for a while, or work again."""
+    """Record that archiving or timestamping has started, stopped, been failing for a while, or recovered."""
 
     feature_level = LEVEL
     outlet: ExternalAuditService
@@ -207,7 +215,7 @@ class RecordExternalServiceStatus(Command, frozen=True, tag=228):
 
 
 class RecordFinalizeRequest(Command, frozen=True, tag=229):
-    """Somebody wants the open segment ended: this only leaves the record of it."""
+    """Write the audit record for a request to finalize the open segment. The command has no other effect."""
 
     feature_level = LEVEL
 

@@ -1,4 +1,4 @@
-"""How far the audit log reaches, and where it is."""
+"""Reports the extent of the audit log and the status of its storage."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ _DAY_MS = 86_400_000
 
 
 class AuditDiskStatus(Struct, frozen=True):
-    """Of the leader. `reaches_s`: how long its room lasts at the rate of the last day; None: nothing tells yet.
-    `lost_at`: when records were last found gone before their time."""
+    """The segment storage on the leader's disk.
+
+    `reaches_s` is how long the disk budget lasts at the last day's rate, or None without data. `lost_at` is when a
+    premature loss of records was last detected.
+    """
 
     bytes: int
     bytes_max: int
@@ -27,7 +30,7 @@ class AuditDiskStatus(Struct, frozen=True):
 
 
 class ArchiveStatus(Struct, frozen=True):
-    """`behind`: sealed records that it does not have yet."""
+    """The status of the archive. `behind` counts the finalized records that are not yet archived."""
 
     address: str
     segments: int
@@ -36,7 +39,7 @@ class ArchiveStatus(Struct, frozen=True):
 
 
 class TimestampStatus(Struct, frozen=True):
-    """`behind`: segments since the last stamp."""
+    """The status of timestamping. `behind` counts the segments since the last timestamp."""
 
     address: str
     behind: int
@@ -44,7 +47,7 @@ class TimestampStatus(Struct, frozen=True):
 
 
 class AuditStatus(Struct, frozen=True):
-    """Where things are, and what fails, is told only to who may see the records of all tenants."""
+    """The audit log status. Locations and errors are shown only to callers who may see the records of all tenants."""
 
     records: int
     segments: int
@@ -58,7 +61,7 @@ class AuditStatus(Struct, frozen=True):
 
 
 async def build_audit_status(maintenance: AuditMaintenance, *, include_details: bool) -> AuditStatus:
-    """At the leader."""
+    """Return the current status. Runs on the leader."""
     coordinator = maintenance.coordinator
     gone = await coordinator.audit_log.deleted_ranges()
     segments = coordinator.audit_log.segments
@@ -76,7 +79,7 @@ async def build_audit_status(maintenance: AuditMaintenance, *, include_details: 
 
 
 def collect_audit_metrics(maintenance: AuditMaintenance) -> dict[str, Any]:
-    """For metrics.py."""
+    """Return the values of the metrics in `metrics.py`."""
     disk, segments = _disk_status(maintenance), maintenance.coordinator.audit_log.segments
     found: dict[str, Any] = {
         "records_total": maintenance.coordinator.state.audit.number,

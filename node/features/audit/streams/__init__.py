@@ -1,8 +1,9 @@
-"""Streams: the audit log on its way to the systems of a security team, without a gap.
+"""Audit streams: gap-free delivery of the audit log to external security systems.
 
-A stream is a reader with a place in the log (`progress.py`), which is replicated (`state.py`). The leader runs a
-`Feed` for each (`feed.py`, the file to read first; `background.py` owns them). A feed chooses and shapes records
-(`shapes.py`, `ocsf.py`) and hands them to an outlet (`outlet.py`): `syslog.py`, or `posting.py` with `otlp_logs.py`.
+A stream has a position in the log (`progress.py`), which is replicated (`state.py`). The leader runs an
+`AuditStreamFeed` for each stream. Start with `feed.py`; `background.py` manages the feeds. A feed filters and formats
+records (`formatter.py`, `ocsf.py`) and passes them to a sink (`sink.py`): `syslog.py`, or `http_sink.py` with
+`otlp_logs.py`.
 """
 
 STABLE_ID = "audit_streams"

@@ -1,6 +1,7 @@
-"""/v1/audit/streams: where the audit log is sent.
+"""The /v1/audit/streams routes, which configure where the audit log is sent.
 
-An admin of all tenants means the cluster's streams, and a tenant's by `?of=`; an admin of one tenant has its own.
+An admin of all tenants manages the cluster's streams by default, and a tenant's streams with `?of=`. A tenant's admin
+manages only that tenant's streams.
 """
 
 from __future__ import annotations
@@ -59,11 +60,17 @@ Word = Annotated[str, Meta(pattern=r"^[A-Za-z0-9._-]{1,100}$(?!\n)")]
 
 
 class StreamBody(Struct, frozen=True, forbid_unknown_fields=True, rename={"form": "as"}):
-    """`PUT /v1/audit/streams/{name}`. `to`: `syslog+tls://`, `https://` or `otlp://`; without TLS `http://` or
-    `otlp+http://`. `only`, `actions` and `tenant` choose records. `ca`: the receiver's authority, in PEM.
-    `certificate_secret`: a secret with our certificate and its key. `header_secret`: one with the value of `header`.
-    `since`: Unix time from which on records are sent, also again; without it a new stream begins now, and another
-    keeps its place. `backlog_per_s`: old records a second."""
+    """The configuration of an audit stream.
+
+    - `to`: a `syslog+tls://`, `https://` or `otlp://` URL. Without TLS, use `http://` or `otlp+http://`.
+    - `only`, `actions`, `tenant`: filters that select records.
+    - `ca`: the receiver's CA certificate, in PEM format.
+    - `certificate_secret`: the secret that holds the client certificate and its key.
+    - `header_secret`: the secret that holds the value of `header`.
+    - `since`: the Unix time from which to send or resend records. By default, a new stream starts now and an existing
+      stream keeps its position.
+    - `backlog_per_s`: the number of backlog records to send per second.
+    """
 
     to: Annotated[str, Meta(max_length=2000)]
     form: StreamFormat = "plain"
@@ -87,7 +94,10 @@ class StreamBody(Struct, frozen=True, forbid_unknown_fields=True, rename={"form"
     problems=(400, 404, 503),
 )
 async def list_streams(call: Call) -> AnyReply:
-    """Where the audit log is sent, and how far behind each stream is. An admin of all tenants sees all."""
+    """List audit streams with their destinations and lag.
+
+    An admin of all tenants sees all streams.
+    """
     owner = _owner(call)
     found = [] if _is_level_too_low(call) else await call.call_leader(ListAuditStreams(owner or None))
     return Reply(as_json({"streams": list(map(_stream_json, found))}))
@@ -102,7 +112,7 @@ async def list_streams(call: Call) -> AnyReply:
     problems=(400, 404, 409, 503),
 )
 async def get_stream(call: Call) -> AnyReply:
-    """A stream, with the records that it owes and those that did not arrive."""
+    """Get an audit stream, including its backlog and undelivered records."""
     return Reply(as_json(_stream_json(await call.call_leader(GetAuditStream(*_key(call))))))
 
 
@@ -117,7 +127,10 @@ async def get_stream(call: Call) -> AnyReply:
     row="audit_streams name",
 )
 async def put_stream(call: Call) -> AnyReply:
-    """Send the audit log somewhere, or change a stream; it keeps its place."""
+    """Create or update an audit stream.
+
+    An existing stream keeps its position unless `since` is given.
+    """
     owner, name = await _writable_key(call)
     body = await call.read(StreamBody)
     spec = _validated_spec(body, owner, owner or call.caller.tenant, by_operator=_is_operator(call))
@@ -136,7 +149,7 @@ async def put_stream(call: Call) -> AnyReply:
     row="audit_streams name",
 )
 async def pause_stream(call: Call) -> AnyReply:
-    """Send nothing for now; it keeps its place."""
+    """Pause an audit stream, keeping its position."""
     return Reply(
         as_json(
             _stream_json(await call.call_leader(PauseAuditStreamRequest(*await _writable_key(call), True)))
@@ -154,7 +167,7 @@ async def pause_stream(call: Call) -> AnyReply:
     row="audit_streams name",
 )
 async def resume_stream(call: Call) -> AnyReply:
-    """Go on from its place."""
+    """Resume an audit stream from its position."""
     return Reply(
         as_json(
             _stream_json(await call.call_leader(PauseAuditStreamRequest(*await _writable_key(call), False)))
@@ -172,7 +185,7 @@ async def resume_stream(call: Call) -> AnyReply:
     row="audit_streams name",
 )
 async def delete_stream(call: Call) -> AnyReply:
-    """Forget a stream and its place."""
+    """Delete an audit stream and its position."""
     await call.call_leader(DeleteAuditStreamRequest(*await _writable_key(call)))
     return Reply(b"", status=204, content_type="")
 
@@ -182,7 +195,7 @@ def _is_operator(call: Call) -> bool:
 
 
 def _is_level_too_low(call: Call) -> bool:
-    """An earlier leader could not read what it is asked. Level 1: no leader has told this node yet."""
+    """Return whether the leader may be too old for stream requests. Level 1 means that the level is not known yet."""
     return 1 < call.node.level() < LEVEL
 
 
@@ -209,7 +222,7 @@ def _key(call: Call) -> StreamKey:
 
 
 async def _writable_key(call: Call) -> StreamKey:
-    """Of a stream that the caller may change: it gives others access to what they may read themselves."""
+    """Return the stream's key after checking that the caller may read the records that the stream exposes."""
     key = _key(call)
     await call.check(Permission.AUDIT, evaluator.TENANT)
     if _is_operator(call):
@@ -258,7 +271,7 @@ def _validated_spec(body: StreamBody, owner: str, secrets_of: str, *, by_operato
 
 
 def _certificates(pem: str | None) -> str:
-    """Only these: a key that lies in the same file is not kept."""
+    """Extract only the certificates, so that a private key in the same file is not stored."""
     found = re.findall(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----", pem or "")
     if pem is not None and not found:
         raise invalid_value("ca", "has no certificate in PEM (-----BEGIN CERTIFICATE-----)")

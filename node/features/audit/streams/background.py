@@ -1,6 +1,6 @@
-"""The leader runs a feed for each stream, and tells the replicated state how far they are and which are down.
+"""Runs a feed for each stream on the leader, and replicates the progress and health of the streams.
 
-It looks on the node's beat, and proposes only what has changed: where no record is made, streams wake nobody.
+It polls on the node's shared tick and proposes only changes, so idle streams cause no extra wakeups.
 """
 
 from __future__ import annotations
@@ -50,16 +50,16 @@ log = logging.getLogger(__name__)
 
 DRAIN_S: Final = 0.5
 LAG_READ_TIMEOUT_S: Final = 2.0
-"""For reading how old the records are that wait; those in an archive may take longer, and are asked for again."""
+"""The timeout for reading the age of pending records. An archive read may take longer, and is retried later."""
 
 SecretLookup = Callable[[str, list[str]], dict[str, str]]
-"""See `VaultKeeper.secrets`."""
+"""The signature of `VaultManager.secrets`."""
 
 _managers: Final[WeakValueDictionary[int, AuditStreamManager]] = WeakValueDictionary()
 
 
 def get_stream_manager(leader: Coordinator) -> AuditStreamManager:
-    """For questions, which are given the coordinator only. Raises Unavailable."""
+    """Return the leader's stream manager, for queries, which receive only the coordinator. Raises `Unavailable`."""
     found = _managers.get(id(leader))
     if found is None:
         raise Unavailable("the node that leads is starting or stopping; ask again")
@@ -68,10 +68,10 @@ def get_stream_manager(leader: Coordinator) -> AuditStreamManager:
 
 @dataclass(slots=True)
 class _RunningFeed:
-    stream: AuditStream  # as it was when the feed was made
+    stream: AuditStream  # The row when the feed was created.
     feed: AuditStreamFeed
-    task: asyncio.Task[None] | None  # not while it is paused
-    oldest: tuple[int, float] = (-1, 0.0)  # a place, and the time of the record behind it
+    task: asyncio.Task[None] | None  # None while the stream is paused.
+    oldest: tuple[int, float] = (-1, 0.0)  # A position, and the time of the next record.
 
     def matches(self, stream: AuditStream) -> bool:
         old = self.stream
@@ -79,13 +79,13 @@ class _RunningFeed:
 
 
 class AuditStreamManager(BackgroundService):
-    """Owner of the feeds of one node."""
+    """Starts, stops and monitors the stream feeds of one node."""
 
     skip_on_witness = True
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         return cls(
             node.coordinator, node.cluster_id, node.worker, node.vault.secrets, lambda: node.watch.term
         )
@@ -112,11 +112,11 @@ class AuditStreamManager(BackgroundService):
             _managers[id(coordinator)] = self
 
     def wake(self) -> None:
-        """A stream has changed."""
+        """Signal that a stream has changed."""
         self._wake.set()
 
     async def run(self) -> None:
-        """See Part."""
+        """Run the feeds whenever this node is the leader."""
         leader = self._coordinator
         while leader is not None:
             await leader.wait_leading()
@@ -131,14 +131,14 @@ class AuditStreamManager(BackgroundService):
         await super().run()
 
     async def _lead(self, leader: Coordinator, group: asyncio.TaskGroup) -> None:
-        """For one term."""
+        """Manage the feeds for one Raft term."""
         term, time = self._term(), asyncio.get_running_loop().time
         self._source = source = AuditStreamSource(leader)
         commit_due = time() + self._timing.commit_s
         while leader.is_leading and term == self._term():
             self._wake.clear()
             self._reconcile_feeds(leader, source, group)
-            with contextlib.suppress(ThaiyyalError):  # the next look, or the next leader, does it
+            with contextlib.suppress(ThaiyyalError):  # The next poll, or the next leader, retries.
                 await self._record_health_changes(leader)
                 if self._running and (time() >= commit_due or leader.state.regions.blocks_writes):
                     commit_due = time() + self._timing.commit_s
@@ -172,23 +172,23 @@ class AuditStreamManager(BackgroundService):
             task = None if stream.is_paused else group.create_task(feed.run(), name="audit stream")
             self._running[key] = _RunningFeed(stream, feed, task)
 
-    # ---- to receivers -----------------------------------------------------------------------------------------
+    # ---- connections to receivers --------------------------------------------------------------------------
 
     def url_settings(self, spec: AuditStreamSpec) -> Settings:
-        """For its addresses. Raises Away."""
+        """Return the settings that restrict the stream's destination. Raises `SinkUnavailable`."""
         try:
             return checked_url_settings(spec, self._worker.language)
         except UrlRefused as error:
             raise SinkUnavailable(describe_url_refusal(error)) from None
 
     def egress_policy(self, spec: AuditStreamSpec) -> StreamEgressPolicy:
-        """No access rule binds what the operator has made."""
+        """Return the stream's egress policy. Streams that the operator created are exempt."""
         assert self._coordinator is not None
         texts = () if spec.by_operator else self._coordinator.state.rights.texts_for(spec.secrets_of)
         return StreamEgressPolicy(texts, spec.secrets_of, parse_destination(spec.to))
 
     async def _admit(self, spec: AuditStreamSpec, is_by_proxy: bool) -> list[str] | None:
-        """See Way."""
+        """Resolve and check the destination's IP addresses. Implements `SinkConfig.admit`."""
         policy, address = self.egress_policy(spec), parse_destination(spec.to)
         if not policy.is_enforced:
             return None
@@ -200,7 +200,7 @@ class AuditStreamManager(BackgroundService):
         return found
 
     def secret(self, spec: AuditStreamSpec, name: str) -> str:
-        """Its value; "" without a name. Raises Away."""
+        """Return a secret's value, or "" if `name` is empty. Raises `SinkUnavailable`."""
         try:
             found = self._secrets(spec.secrets_of, [name]).get(name) if name else ""
         except ThaiyyalError as error:
@@ -228,7 +228,7 @@ class AuditStreamManager(BackgroundService):
 
         return open_sink
 
-    # ---- to the replicated state ------------------------------------------------------------------------------
+    # ---- replication ---------------------------------------------------------------------------------------
 
     async def _record_health_changes(self, leader: Coordinator) -> None:
         for key, running in list(self._running.items()):
@@ -260,7 +260,7 @@ class AuditStreamManager(BackgroundService):
                 raise outcome
 
     def unrecorded_sends(self) -> str:
-        """See Part."""
+        """Describe a stream that is sending or has unreplicated progress, or return "" if there is none."""
         streams = STREAMS.of(self._coordinator.state) if self._coordinator is not None else {}
         for key, running in self._running.items():
             feed = running.feed
@@ -270,21 +270,21 @@ class AuditStreamManager(BackgroundService):
         return ""
 
     async def drain(self) -> None:
-        """See Part."""
+        """Try to replicate the latest progress before shutdown."""
         if self._coordinator is not None and self._coordinator.is_leading:
             with contextlib.suppress(TimeoutError, ThaiyyalError):
                 async with asyncio.timeout(DRAIN_S):
                     await self._commit_progress(self._coordinator)
 
-    # ---- to people --------------------------------------------------------------------------------------------
+    # ---- status --------------------------------------------------------------------------------------------
 
     async def views(self, include: Callable[[StreamKey], bool]) -> list[StreamView]:
-        """The cluster's first, then by tenant; by name."""
+        """Return the status of the selected streams: the cluster's first, then by tenant and name."""
         await self._refresh_lag(include)
         return self._views(include)
 
     def figures(self) -> dict[str, Any]:
-        """See Part."""
+        """Return the values of the stream metrics."""
         if self._source is None:
             return {}
         views = {stream_label((view.owner, view.name)): view for view in self._views(lambda key: True)}
@@ -304,7 +304,7 @@ class AuditStreamManager(BackgroundService):
                 for key, running in list(self._running.items()):
                     position = running.feed.sent.complete_up_to
                     if source and include(key) and running.oldest[0] != position < source.head_number:
-                        # a damaged record or store: the feed tells of it, and it must not end the node
+                        # A corrupt record or store must not stop the node. The feed reports it.
                         with contextlib.suppress(Exception):
                             at = await source.time_after(position)
                             running.oldest = (-1, 0.0) if at is None else (position, at)
@@ -352,7 +352,7 @@ class AuditStreamManager(BackgroundService):
 
 
 def _state_of(stream: AuditStream, feed: AuditStreamFeed | None) -> tuple[StreamState, str, float]:
-    """With its problem, and since when it fails."""
+    """Return the stream's state, its error, and the time at which it started failing."""
     if stream.is_paused:
         return "paused", "", 0.0
     if feed is not None and feed.has_succeeded:

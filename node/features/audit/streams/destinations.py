@@ -1,4 +1,4 @@
-"""Where a stream goes, and whether it may."""
+"""Parses the destination URL of a stream and checks that it is allowed."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _SCHEMES: Final[dict[str, tuple[StreamProtocol, bool, int]]] = {
     "otlp": ("otlp", True, 4318),
     "otlp+http": ("otlp", False, 4318),
 }
-"""What is spoken, whether over TLS, and the usual port."""
+"""The protocol, use of TLS and default port of each URL scheme."""
 _NAME: Final = re.compile(r"([a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}\.?")
 _OPERATOR_SETTINGS: Final = Settings(
     allow_http=True, allow_localhost=True, allow_private_ips=True, allow_link_local=True
@@ -31,7 +31,7 @@ _OPTIONS: Final = {
 
 
 class StreamDestination(NamedTuple):
-    """`rest`: path and query."""
+    """The parsed URL of a stream's receiver."""
 
     scheme: str
     protocol: StreamProtocol
@@ -42,12 +42,12 @@ class StreamDestination(NamedTuple):
 
     @property
     def origin(self) -> str:
-        """Without what may be a secret."""
+        """The URL without its path and query, which may contain a secret."""
         return f"{self.scheme}://{self.authority}"
 
     @property
     def url(self) -> str:
-        """What is posted to."""
+        """The HTTP URL that records are posted to."""
         is_default_port = self.port == (443 if self.has_tls else 80)
         authority = self.authority.rpartition(":")[0] if is_default_port else self.authority
         rest = (
@@ -59,18 +59,18 @@ class StreamDestination(NamedTuple):
 
     @property
     def is_loopback(self) -> bool:
-        """Does what is sent there stay on the machine?"""
+        """Whether the destination is on the local machine."""
         literal = parse_address(self.host)
         return self.host == "localhost" or (literal is not None and literal.is_loopback)
 
     @property
     def authority(self) -> str:
-        """Host and port."""
+        """The destination as `host:port`."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 def parse_destination(text: str) -> StreamDestination:
-    """Raises ValueError, whose text follows the name of the field and repeats nothing of it."""
+    """Parse a stream URL. Raises `ValueError`, whose message is worded to follow the field name and omits the URL."""
     if not (text.isascii() and text.isprintable()) or " " in text:
         raise ValueError("has spaces, or characters that are not ASCII; write them as in a URL")
     scheme = text.partition("://")[0].lower()
@@ -93,7 +93,7 @@ def parse_destination(text: str) -> StreamDestination:
 
 
 def checked_url_settings(spec: AuditStreamSpec, step_settings: Settings) -> Settings:
-    """By which its addresses are checked, also those that its name leads to. Raises UrlRefused."""
+    """Check the stream's host, and return the settings for checking its resolved IP addresses. Raises `UrlRefused`."""
     rules = _OPERATOR_SETTINGS if spec.by_operator else step_settings
     if not rules.allow_http:
         raise UrlRefused("the nodes run without --allow-http")
@@ -102,7 +102,7 @@ def checked_url_settings(spec: AuditStreamSpec, step_settings: Settings) -> Sett
 
 
 def describe_url_refusal(error: Exception) -> str:
-    """Of UrlRefused, with the option that is missing."""
+    """Explain a `UrlRefused` error, naming the node option that is missing."""
     reason = next(
         (f"its address {text}" for part, text in _OPTIONS.items() if part in str(error)), str(error)
     )

@@ -1,4 +1,4 @@
-"""The access rules about connections (node/rights/steps.py), as they bind a stream that a tenant has made."""
+"""Applies the egress policy for steps (`node/authorization/step_evaluator.py`) to the streams that tenants create."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from node.features.audit.streams.state import all_tenant_streams_max
 from node.worker.connections.resolver import is_public
 
 WORKFLOW: Final = "audit:streams"
-"""In whose name streams ask. A workflow that is registered under it has their permits."""
+"""The workflow name that represents streams in policies. A real workflow with this name has the same permissions."""
 
 _cached_evaluator: Final = lru_cache(maxsize=all_tenant_streams_max)(StepPolicyEvaluator)
 
 
 class StreamEgressPolicy:
-    """Of one stream, by the rules of this moment."""
+    """Checks one stream's destination against the current policies."""
 
     def __init__(self, texts: tuple[str, ...], tenant: str, address: StreamDestination) -> None:
         self._evaluator = _cached_evaluator(texts)
@@ -29,16 +29,19 @@ class StreamEgressPolicy:
 
     @property
     def is_enforced(self) -> bool:
-        """Does a rule name connections?"""
+        """Whether any policy restricts outbound connections."""
         return "connect" in self._evaluator.restricted_actions
 
     def check_hostname(self) -> None:
-        """Before it is looked up: is it refused, whether it is public or not? Raises Away."""
+        """Before DNS resolution, raise `SinkUnavailable` if the host is denied both as public and as private."""
         if self._verdict(is_public=False).answer != "yes":
             self._check(self._verdict(is_public=True))
 
     def check_addresses(self, addresses: Sequence[str]) -> None:
-        """That its name leads to; without any it may be public or not. Raises Away."""
+        """Raise `SinkUnavailable` if a resolved IP address is denied.
+
+        If there are no addresses, the host must be allowed both as public and as private.
+        """
         for each in set(map(is_public, addresses)) or (True, False):
             self._check(self._verdict(is_public=each))
         for address in addresses:

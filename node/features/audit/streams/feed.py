@@ -1,11 +1,13 @@
-"""One stream on the node that leads: read, shape, send, and know what has arrived.
+"""Reads, formats and sends the records of one stream on the leader, and tracks their delivery.
 
-    sent        what was handed to the receiver. Marks say this, and so does `behind`.
-    confirmed   what it is known to have. This is replicated, and after any failure `sent` goes back to it.
+A feed has two positions:
 
-What is new goes first. When a receiver is back, a long way to the head of the log becomes backlog, which gets the time
-that is left, at a bounded rate. Records are shaped in slices, between which the loop does its other work: a thread
-would hold the interpreter's lock for longer than a slice takes.
+- `sent`: handed to the receiver. The reported lag and the marks (periodic checkpoint messages) use it.
+- `confirmed`: known to have arrived. It is replicated, and `sent` is reset to it after any failure.
+
+New records have priority. If a receiver is far behind when it recovers, the gap becomes a backlog, which is sent in the
+remaining time at a limited rate. Records are formatted in slices that yield to the event loop, because a thread would
+hold the GIL for longer than a slice takes.
 """
 
 from __future__ import annotations
@@ -29,29 +31,30 @@ from node.features.audit.streams.source import AuditStreamSource
 log = logging.getLogger(__name__)
 
 _SLICE: Final = 200
-"""Records that are shaped in one turn of the loop: 0.3 ms, and 2 ms as OCSF."""
+"""The number of records formatted per event loop iteration. They take 0.3 ms, or 2 ms as OCSF."""
 _FULL_READ_RECORDS: Final = 200
-"""After a read with so many records more may be waiting; else the next flush of the store brings them."""
+"""After a read of this size, more records may be ready. After a smaller one, wait for the store's next flush."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StreamTiming:
-    """Of all streams."""
+    """The intervals, timeouts and limits that all streams share."""
 
-    poll_s: float = BEAT_S  # for new records: the store is flushed as often
+    poll_s: float = BEAT_S  # Matches the store's flush interval.
     mark_s: float = 60.0
-    resend_s: float = 60.0  # what syslog's receiver has read it may keep in memory for a while
-    settle_s: float = 15.0  # between asking whether it has; less than proxies leave a quiet connection open
-    answer_s: float = 30.0  # for a request, a connection, or a part of a write
-    retry_s: float = 1.0  # after the first failure, then twice as long each time
+    resend_s: float = 60.0  # How long a syslog receiver may hold data only in memory.
+    # The interval between delivery checks. It is shorter than the idle timeout of proxies.
+    settle_s: float = 15.0
+    answer_s: float = 30.0  # Per request, connection attempt or partial write.
+    retry_s: float = 1.0  # Doubles after each further failure.
     retry_s_max: float = 30.0
-    down_after_s: float = 30.0  # a shorter failure is not worth a record
-    commit_s: float = 10.0  # between entries of the log for places; a new leader sends so much again
-    in_order_max: int = 10_000  # records behind which what is new may wait when a receiver is back
+    down_after_s: float = 30.0  # Shorter failures get no audit record.
+    commit_s: float = 10.0  # The interval for replicating positions. A new leader resends this much.
+    in_order_max: int = 10_000  # After a reconnect, a gap of more records than this becomes backlog.
 
 
 class AuditStreamFeed:
-    """Owner of how far a stream is. `run` may be cancelled at any time."""
+    """Delivers one stream and tracks its progress. `run` may be cancelled at any time."""
 
     def __init__(
         self,
@@ -65,12 +68,14 @@ class AuditStreamFeed:
         timing: StreamTiming,
         is_suspended: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`open_outlet` raises Away. While it `is_held` it begins to send no records."""
+        """Create a feed. `open_sink` may raise `SinkUnavailable`. No new send starts while `is_suspended`
+        returns True.
+        """
         self.sent = self.confirmed = progress
         self.has_succeeded = False
-        """Since the start, or since its last failure."""
+        """Whether the feed has worked since its start or its last failure."""
         self.failing_since = 0.0
-        """Cluster time; 0 while it is not."""
+        """The cluster time at which the failures started, or 0 if the feed is not failing."""
         self.problem = ""
         self.backlog_problem = ""
         self.is_sending = False
@@ -86,7 +91,7 @@ class AuditStreamFeed:
         self._backlog_due = 0.0
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Deliver records until cancelled, retrying with backoff."""
         pause_s = self._timing.retry_s
         while True:
             try:
@@ -95,7 +100,7 @@ class AuditStreamFeed:
                 problem, retry_after_s = error.text, error.retry_after_s
             except ThaiyyalError as error:
                 problem, retry_after_s = f"the audit log cannot be read: {error.message}", 0.0
-            except Exception:  # no answer of a receiver may end one leader after the other
+            except Exception:  # A receiver's response must not crash one leader after another.
                 log.exception(
                     "a stream has failed", extra={"event": "audit.stream_fault", "stream": self._name}
                 )
@@ -106,10 +111,10 @@ class AuditStreamFeed:
             self.sent, self.has_succeeded, self.problem = self.confirmed, False, problem
             self.failing_since = self.failing_since or self._source.now()
             self._read_by_receiver.clear()
-            await asyncio.sleep(max(retry_after_s, pause_s * random.uniform(0.5, 1.0)))  # noqa: S311 - no secret
+            await asyncio.sleep(max(retry_after_s, pause_s * random.uniform(0.5, 1.0)))  # noqa: S311 - only jitter
 
     async def _serve(self) -> None:
-        """With one outlet, until that fails."""
+        """Open a sink and send records until it fails."""
         sink = self._open_sink()
         try:
             await self._start(sink)
@@ -144,7 +149,8 @@ class AuditStreamFeed:
             head = await self._source.head()
             self._update_progress(sink, self.sent.skip_to(head.number, head.hash))
         elif not self.failing_since:
-            await self._source.head()  # who has just made it learns at once whether records are taken
+            # Flush, so that the stream's creator sees immediately whether records are accepted.
+            await self._source.head()
 
     async def _wait_for_work(self) -> None:
         wait_s = self._backlog_due - self._time()
@@ -154,7 +160,7 @@ class AuditStreamFeed:
             await until_beat(self._timing.poll_s)
 
     async def _send_new(self, sink: AuditSink) -> bool:
-        """Is there more at once?"""
+        """Send a batch of new records. Return whether more may be ready."""
         after = self.sent.up_to
         if self._source.head_number <= after:
             return False
@@ -166,13 +172,13 @@ class AuditStreamFeed:
         return len(read.texts) >= _FULL_READ_RECORDS
 
     async def _send_backlog(self, sink: AuditSink) -> bool:
-        """Was that the end of the backlog?"""
+        """Send a backlog batch if one is due. Return whether it completed the backlog."""
         if not self.sent.owed or self._time() < self._backlog_due - self._timing.poll_s / 100:
             return False
         (first, last), started_at = self.sent.owed[0], self._time()
         try:
             read = await self._source.read_backlog(first - 1, min(last, first - 1 + self._backlog_per_s))
-        except ThaiyyalError as error:  # an archive that is away holds up nothing that is new
+        except ThaiyyalError as error:  # An unreachable archive must not delay new records.
             self.backlog_problem = f"its backlog cannot be read: {error.message}"
             self._backlog_due = self._time() + self._timing.retry_s_max
             return False
@@ -216,7 +222,7 @@ class AuditStreamFeed:
             self.confirmed = progress
 
     async def _settle(self, sink: AuditSink) -> None:
-        """What syslog's receiver had read a minute ago counts, if it still reads."""
+        """Confirm the data that a syslog receiver had read `resend_s` ago, provided that it is still reading."""
         started_at, waiting = self._time(), self._read_by_receiver
         await sink.settle()
         waiting.append((started_at, self.sent))

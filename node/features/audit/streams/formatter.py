@@ -1,7 +1,7 @@
-"""Which records a stream has, and what it says of them. Pure.
+"""Filters and formats the records of a stream. Does no I/O.
 
-Canonical texts (state/audit_records.py) begin with number and time, and a quote inside a value is escaped. So a field
-is found by its bytes, and no record is decoded unless it goes as OCSF.
+A canonical record text (`node/coordinator/state/audit/audit_records.py`) starts with its number and time, and escapes
+quotes inside values. Fields can therefore be found by a byte search, and records are decoded only for OCSF.
 """
 
 from __future__ import annotations
@@ -23,24 +23,24 @@ _NUMBER_AT: Final = len(b'{"number":')
 
 
 def parse_record_number(text: bytes) -> int:
-    """Of a record."""
+    """Return the number in a canonical record text."""
     return int(text[_NUMBER_AT : text.index(b",")])
 
 
 def parse_record_time(text: bytes) -> int:
-    """Of a record, in milliseconds."""
+    """Return the time in a canonical record text, in milliseconds."""
     return int(text.split(b",", 2)[1][len(b'"at":') :])
 
 
 def are_refusals(texts: Sequence[bytes]) -> list[bool]:
-    """Of each record: was its call denied or refused? As a rule none was, which one search tells."""
+    """Return, for each record, whether its call was denied or refused. One search covers the usual case of none."""
     if _REFUSAL(b"".join(texts)) is None:
         return [False] * len(texts)
     return [_REFUSAL(text) is not None for text in texts]
 
 
 class AuditStreamFormatter:
-    """Of one stream."""
+    """Applies one stream's filter and output format."""
 
     def __init__(self, spec: AuditStreamSpec, name: str, cluster_id: str) -> None:
         self._spec = spec
@@ -53,19 +53,19 @@ class AuditStreamFormatter:
         self._searches = [re.compile(pattern).search for pattern in patterns]
 
     def select(self, texts: Sequence[bytes]) -> Sequence[bytes]:
-        """Those that pass its filter."""
+        """Return the records that pass the stream's filter."""
         for search in self._searches:
             texts = list(filter(search, texts))
         return list(compress(texts, are_refusals(texts))) if self._spec.only_refused else texts
 
     def format_records(self, texts: Sequence[bytes]) -> Sequence[bytes]:
-        """One line of JSON for each."""
+        """Return one line of JSON for each record."""
         if self._ocsf is None:
             return texts
         return [self._ocsf.encode_record(record_of(text)) for text in texts]
 
     def format_mark(self, progress: StreamProgress, at: int) -> bytes:
-        """What the receiver should have by now."""
+        """Return a checkpoint message that states which records the receiver should have by now."""
         mark = {
             "cluster": self._cluster_id,
             "stream": self._name,

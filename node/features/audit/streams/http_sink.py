@@ -1,8 +1,8 @@
-"""Records by POST: as lines of JSON, or to an OpenTelemetry collector. A status of 2xx confirms them.
+"""Posts audit records as JSON lines, or to an OpenTelemetry collector. A 2xx status confirms delivery.
 
-A request that is refused for what it has is halved until the records are found that the receiver does not want. They
-count as refused when it takes something else, and refuses them once more. One that takes nothing is set up wrongly, or
-has a bad moment: then the stream waits.
+A request that is rejected for its content is bisected to find the offending records. They count as rejected only if the
+receiver accepts another message and then rejects them again. A receiver that accepts nothing is misconfigured or
+temporarily failing, so the stream waits.
 """
 
 from __future__ import annotations
@@ -31,43 +31,46 @@ from node.language.steps.retry_after import retry_after_s
 from node.worker.http_steps.client import AiohttpClient
 
 retry_after_s_max: Final = 3600.0
-"""That a receiver may ask for by `Retry-After`."""
+"""The longest `Retry-After` delay that is honored."""
 _CONTENT_REJECTIONS: Final = frozenset({400, 413, 422})
 _TOO_LARGE: Final = 413
 _TOO_MANY: Final = 429
 _WAITS_MAX: Final = 3
-"""Answers of 429 to one request that are waited out; so what went before it is not sent again."""
+"""The number of in-place retries after status 429, which avoid resending the batch's earlier requests."""
 _SUSPECTS_MAX: Final = 8
-"""Records that are refused before it is asked whether the receiver takes anything."""
-_BYTES_MAX: Final = in_flight_bytes_max - 1000  # room for what is around the messages
+"""The number of rejected records after which the sink checks whether the receiver accepts anything."""
+_BYTES_MAX: Final = in_flight_bytes_max - 1000  # Leaves space for the envelope.
 _BYTES_MIN: Final = 16_000
-_GROW_AFTER: Final = 100  # requests that were taken
+_GROW_AFTER: Final = 100  # Successful requests.
 _RESPONSE_BYTES_MAX: Final = 1 << 20
-_READABLE_ERROR_PREFIXES: Final = ("the proxy", "malformed HTTP", "response too large")  # by the client
+# Errors of the HTTP client.
+_READABLE_ERROR_PREFIXES: Final = ("the proxy", "malformed HTTP", "response too large")
 
 
 class RequestSizer:
-    """How large requests to a receiver are: halved when one is too large or takes too long, and slowly doubled. It
-    outlasts the outlets of a stream."""
+    """Adapts the request size to a receiver, and persists across the sinks of a stream.
+
+    The size is halved when a request is too large or times out, and doubled after many successes.
+    """
 
     def __init__(self) -> None:
         self.size = _BYTES_MAX
         self._successes = 0
 
     def shrink(self, size: int) -> None:
-        """A request of this size was."""
+        """Lower the limit after a request of `size` bytes was too large or too slow."""
         if size > _BYTES_MIN:
             self.size, self._successes = max(_BYTES_MIN, min(self.size, size // 2)), 0
 
     def record_success(self) -> None:
-        """A request was."""
+        """Count a successful request, and periodically double the limit."""
         self._successes += 1
         if self._successes % _GROW_AFTER == 0:
             self.size = min(_BYTES_MAX, 2 * self.size)
 
 
 class HttpSink:
-    """See Outlet."""
+    """An `AuditSink` that sends HTTP POST requests."""
 
     confirms = True
 
@@ -80,17 +83,17 @@ class HttpSink:
         self._secret = ""
 
     def frame_records(self, texts: Sequence[bytes], bodies: Sequence[bytes]) -> Sequence[bytes]:
-        """See Outlet."""
+        """Return the records as OTLP log records or JSON lines."""
         return otlp_logs.encode_records(texts, bodies) if self._is_otlp else bodies
 
     def frame_mark(self, at: int, body: bytes) -> bytes:
-        """See Outlet."""
+        """Return the mark as an OTLP log record or a JSON line."""
         return otlp_logs.encode_mark(at, body) if self._is_otlp else body
 
     async def send(
         self, texts: Sequence[bytes], messages: Sequence[bytes], mark: Callable[[], bytes]
     ) -> list[RejectedRecords]:
-        """See Outlet."""
+        """Post the messages and return the rejections, isolating them by bisection."""
         refused: list[RejectedRecords] = []
         suspects: list[int] = []
         pending, accepted = [(0, len(messages))], b""
@@ -116,7 +119,10 @@ class HttpSink:
         return refused
 
     async def _probe_receiver(self, mark: bytes, accepted: bytes) -> None:
-        """`taken`: a record that it has taken before, if there is one; some receivers know no marks. Raises Away."""
+        """Raise `SinkUnavailable` unless the receiver accepts a probe.
+
+        Some receivers reject marks, so a previously `accepted` record is also tried, if there is one.
+        """
         for message in filter(None, (mark, accepted)):
             response = await self._post([message])
             if response.status not in _CONTENT_REJECTIONS:
@@ -124,7 +130,7 @@ class HttpSink:
         raise SinkUnavailable(f"it takes neither records nor a mark: {self._describe_response(response)}")
 
     def _refusals(self, response: HttpResponse, texts: Sequence[bytes]) -> list[RejectedRecords]:
-        """What a collector rejects in a success is not sent again: its protocol forbids that."""
+        """Return the rejections in a response. OTLP forbids resending the records that a partial success rejects."""
         if response.status in _CONTENT_REJECTIONS:
             count, reason = len(texts), self._describe_response(response)
         else:
@@ -133,29 +139,29 @@ class HttpSink:
         return [RejectedRecords(first, last, min(count, len(texts)), self._sanitize(reason))] if count else []
 
     def _count_fitting(self, messages: Sequence[bytes]) -> int:
-        """How many go into a request; one at least. A byte is for the end of each line."""
+        """Return how many messages fit into a request, at least one. Each needs an extra byte for its newline."""
         if sum(map(len, messages)) + len(messages) <= self._sizer.size:
             return len(messages)
         return max(1, bisect_right(list(accumulate(len(each) + 1 for each in messages)), self._sizer.size))
 
     async def send_mark(self, message: bytes) -> None:
-        """See Outlet. A receiver that knows records only may refuse it."""
+        """Post a mark. A rejection is ignored, because some receivers accept only records."""
         await self._post([message])
 
     def check(self) -> None:
-        """See Outlet."""
+        """Do nothing, because each request detects its own failure."""
 
     async def settle(self) -> None:
-        """See Outlet."""
+        """Do nothing, because each response confirms delivery."""
 
     async def close(self) -> None:
-        """See Outlet."""
+        """Close the HTTP client."""
         client, self._client = self._client, None
         if client is not None:
             await client.close()
 
     async def _post(self, messages: Sequence[bytes]) -> HttpResponse:
-        """A success, or a refusal for what was sent. Raises Away."""
+        """Post messages and return a success or a content rejection. Raises `SinkUnavailable` otherwise."""
         config = self._config
         body = (
             otlp_logs.encode_request(config.cluster_id, messages)
@@ -232,7 +238,7 @@ class HttpSink:
         return f"status {response.status}" + (f" ({text})" if text else "")
 
     def _describe_failure(self, error: HttpFailed) -> str:
-        """Without the address, whose path may be a secret."""
+        """Describe a failed request without its URL, whose path may be a secret."""
         if error.text.startswith("URL validation failed"):
             return describe_url_refusal(error)
         text = error.text.partition('": ')[2] or error.text

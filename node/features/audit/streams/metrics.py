@@ -1,4 +1,4 @@
-"""Of streams; the node that leads knows them. Those of a tenant are called `tenant/name`."""
+"""Audit stream metrics, reported by the leader. A tenant's stream is labelled `tenant/name`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Records as events of the Open Cybersecurity Schema Framework 1.3. Pure.
+"""Converts audit records to events of the Open Cybersecurity Schema Framework (OCSF) 1.3. Does no I/O.
 
-Logins, their ends, and calls of nobody known are *Authentication*; what gives or takes access is *Account Change*;
-all else is *API Activity*. What OCSF has no field for is in `unmapped`: an event has all that its record has.
+Logins, logouts and unauthenticated calls map to *Authentication*. Granting or revoking access maps to *Account Change*,
+and everything else to *API Activity*. Fields that OCSF lacks go into `unmapped`, so no data is lost.
 """
 
 from __future__ import annotations
@@ -67,13 +67,13 @@ class _Kind(NamedTuple):
 
 
 class OcsfEncoder:
-    """Of one cluster."""
+    """Encodes the OCSF events of one cluster."""
 
     def __init__(self, cluster_id: str) -> None:
         self._cluster_id = cluster_id
 
     def encode_record(self, record: AuditRecord) -> bytes:
-        """As JSON."""
+        """Return the JSON event for an audit record."""
         class_uid, fields = _kind_of(record.action, record.outcome)
         user = {"name": record.who}
         metadata = self._metadata("audit")
@@ -105,7 +105,7 @@ class OcsfEncoder:
         return encode(event)
 
     def encode_mark(self, at: int, mark: Mapping[str, Any]) -> bytes:
-        """It has no number."""
+        """Return the JSON event for a checkpoint mark, which has no sequence number."""
         return encode(
             {
                 **_kind_of(MARK, DONE).fields,
@@ -159,7 +159,7 @@ def _activity_of(action: str, outcome: str) -> tuple[int, int, str]:
 @lru_cache(maxsize=1024)
 def _endpoint(address: str) -> Raw:
     try:
-        is_address = len(address) <= 40 and bool(ip_address(address))  # OCSF has no room for a longer one
+        is_address = len(address) <= 40 and bool(ip_address(address))  # OCSF's length limit.
     except ValueError:
         is_address = False
     return Raw(encode({"ip": address} if is_address else {"name": address or "thaiyyal-node"}))

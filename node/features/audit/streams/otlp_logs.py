@@ -1,7 +1,7 @@
-"""Log records in OpenTelemetry's protocol (OTLP 1.x, `ExportLogsServiceRequest`), as protobuf writes them. Pure.
+"""Protobuf encoding of OpenTelemetry logs (OTLP 1.x, `ExportLogsServiceRequest`). Does no I/O.
 
-Written by hand: a record's text goes into its message as the bytes that it is, and a stream works on whichever voter
-leads, with or without the extra that traces need. The tests read it with the protocol's own definitions.
+No protobuf library is used. This lets a record's bytes be copied unchanged, and lets streams work on any leader, even
+without the optional tracing dependencies. The tests decode the output with the official definitions.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from node.features.audit.streams.formatter import are_refusals, parse_record_num
 
 _NANOSECONDS: Final = Struct("<Q").pack
 _FIELDS_MAX: Final = 32
-"""That are read of an answer, which has two: a megabyte of them would hold the leader's loop."""
+"""The limit on fields parsed from a response. A valid one has two, and a megabyte of them would block the leader."""
 
 
 @lru_cache(maxsize=4096)
@@ -34,7 +34,7 @@ def _varint(value: int) -> bytes:
 
 
 def _field(number: int, content: bytes) -> bytes:
-    """A text or a message; numbers of fields are below 16."""
+    """Encode a string or message field. `number` must be less than 16."""
     return b"%c%b%b" % (number << 3 | 2, _varint(len(content)), content)
 
 
@@ -61,7 +61,7 @@ def _before_number(size: int) -> bytes:
 
 
 def encode_records(texts: Sequence[bytes], bodies: Sequence[bytes]) -> list[bytes]:
-    """For `request`, one for each."""
+    """Encode one `LogRecord` for each audit record, for use in `encode_request`."""
     found = []
     for text, body, is_refusal in zip(texts, bodies, are_refusals(texts), strict=True):
         number = _varint(parse_record_number(text))
@@ -78,12 +78,12 @@ def encode_records(texts: Sequence[bytes], bodies: Sequence[bytes]) -> list[byte
 
 
 def encode_mark(at: int, body: bytes) -> bytes:
-    """Likewise."""
+    """Encode a checkpoint mark as a `LogRecord`."""
     return _field(2, b"\x09" + _NANOSECONDS(at * 1_000_000) + _MARK + _before_body(len(body)) + body)
 
 
 def encode_request(cluster_id: str, messages: Sequence[bytes]) -> bytes:
-    """With one resource, the cluster, and one scope."""
+    """Wrap log records in a request with one resource (the cluster) and one scope."""
     names = {"service.name": "thaiyyal-node", "thaiyyal.cluster.id": cluster_id}
     resource = b"".join(_field(1, _attribute(*each)) for each in names.items())
     scope_logs = b"".join([_field(1, _field(1, b"thaiyyal-node.audit")), *messages])
@@ -91,7 +91,7 @@ def encode_request(cluster_id: str, messages: Sequence[bytes]) -> bytes:
 
 
 def parse_rejections(response: bytes) -> tuple[int, str]:
-    """How many records a successful answer says were not taken, and why. Of what is no such answer: none."""
+    """Return the number of rejected records in a success response, and the reason. A malformed response gives 0."""
     try:
         partial_success = dict(islice(_fields(response), _FIELDS_MAX)).get(1)
         fields = (

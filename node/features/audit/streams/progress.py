@@ -1,7 +1,8 @@
-"""How far a stream has come. Pure; part of its row in the replicated state.
+"""The immutable delivery progress of a stream, stored in its replicated row.
 
-Every record behind `began` and up to `up_to` is exactly one of: owed, gone, not chosen by the filter, refused, sent.
-Counts and place change together, so who goes back to an earlier `Progress` counts nothing twice.
+Every record after `began` and up to `up_to` is in exactly one state: in the backlog (`owed`), lost (`gone`), filtered
+out, refused or sent. The counts and the position change together, so reverting to an earlier `StreamProgress` counts
+nothing twice.
 """
 
 from __future__ import annotations
@@ -13,16 +14,19 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 backlog_ranges_max: Final = 16
-"""Ranges of the backlog. With so many, a stream goes on in order instead of leaving another one behind."""
+"""The maximum number of backlog ranges. At the limit, a stream continues in order instead of skipping forward."""
 listed_ranges_max: Final = 20
-"""Refusals, and ranges that are gone: the latest ones are named, all are counted."""
+"""The number of recent rejections, and of lost ranges, that are listed. The totals count all of them."""
 
 RecordRange = tuple[int, int]
-"""The numbers of its first and its last record."""
+"""An inclusive range of record numbers."""
 
 
 class RejectedRecords(Struct, frozen=True, array_like=True, gc=False):
-    """`count` of the records `first` to `last`: one, unless a collector has not said which."""
+    """A rejection of `count` records between `first` and `last`.
+
+    The range is a single record, unless a collector did not identify the records that it rejected.
+    """
 
     first: int
     last: int
@@ -31,7 +35,7 @@ class RejectedRecords(Struct, frozen=True, array_like=True, gc=False):
 
 
 class StreamProgress(Struct, frozen=True, array_like=True):
-    """`hash`: of the chain at `up_to`. `owed`: the backlog, oldest first."""
+    """A stream's position and counts. `hash` is the chain hash at `up_to`, and `owed` is the backlog, oldest first."""
 
     began: int
     up_to: int
@@ -45,31 +49,33 @@ class StreamProgress(Struct, frozen=True, array_like=True):
 
     @property
     def complete_up_to(self) -> int:
-        """Nothing is left to do up to this record."""
+        """The record number up to which everything has been processed."""
         return self.owed[0][0] - 1 if self.owed else self.up_to
 
     def lag(self, head: int) -> int:
-        """Records that it has not looked at."""
+        """Return the number of unprocessed records, including the backlog."""
         return max(0, head - self.up_to) + sum(last - first + 1 for first, last in self.owed)
 
     def skip_to(self, number: int, hash: bytes) -> StreamProgress:
-        """On with what is behind this record; those before it are owed. The same where there is no room for that."""
+        """Skip to record `number` and add the skipped records to the backlog, unless that would need too
+        many ranges.
+        """
         owed = _append_range(self.owed, (self.up_to + 1, number))
         if number <= self.up_to or len(owed) > backlog_ranges_max:
             return self
         return replace(self, up_to=number, hash=hash, owed=owed)
 
     def advance_to(self, number: int, hash: bytes) -> StreamProgress:
-        """What is new is dealt with up to this record."""
+        """Return the progress after processing new records up to `number`."""
         return replace(self, up_to=number, hash=hash)
 
     def advance_backlog_to(self, number: int) -> StreamProgress:
-        """The oldest range of the backlog is dealt with up to this record."""
+        """Return the progress after processing the oldest backlog range up to `number`."""
         (_, last), *others = self.owed
         return replace(self, owed=tuple(others) if number >= last else ((number + 1, last), *others))
 
     def with_sent(self, sent: int, refused: Sequence[RejectedRecords]) -> StreamProgress:
-        """So many were handed over, of which the receiver has refused these."""
+        """Return the progress after sending `sent` records, which include the `refused` ones."""
         count = sum(each.count for each in refused)
         return replace(
             self,
@@ -79,7 +85,7 @@ class StreamProgress(Struct, frozen=True, array_like=True):
         )
 
     def with_lost(self, first: int, last: int) -> StreamProgress:
-        """Nobody has these records any more."""
+        """Return the progress with the records `first` to `last` counted as lost."""
         if last < first:
             return self
         gone = _append_range(self.gone, (first, last))[-listed_ranges_max:]

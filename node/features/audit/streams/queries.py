@@ -1,4 +1,4 @@
-"""What is asked about streams: `/v1/audit/streams`. Whose they are, and who may, the routes have decided."""
+"""Leader requests for `/v1/audit/streams`. The routes have already determined the owner and authorized the caller."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class ListAuditStreams(Query[list[StreamView]], frozen=True, tag=1):
-    """Those of an owner; None: all."""
+    """List the streams of `owner`, or all streams if it is None."""
 
     method = "engine.audit_streams"
     asked_by = "any node"
@@ -33,7 +33,7 @@ class ListAuditStreams(Query[list[StreamView]], frozen=True, tag=1):
 
 
 class GetAuditStream(Query[StreamView], frozen=True, tag=2):
-    """Raises NotFound."""
+    """Get one stream. Raises `NotFound`."""
 
     method = "engine.audit_streams"
     asked_by = "any node"
@@ -45,7 +45,7 @@ class GetAuditStream(Query[StreamView], frozen=True, tag=2):
 
 
 class PutAuditStreamRequest(Mutation[StreamView], frozen=True, tag=230):
-    """`since`: Unix seconds from which on it has the records. Raises RequestInvalid, Conflict."""
+    """Create or update a stream. `since` is the Unix time to send from. Raises `RequestInvalid` or `Conflict`."""
 
     asked_by = "any node"
     owner: str
@@ -76,7 +76,7 @@ class PutAuditStreamRequest(Mutation[StreamView], frozen=True, tag=230):
 
 
 class PauseAuditStreamRequest(Mutation[StreamView], frozen=True, tag=231):
-    """Raises NotFound."""
+    """Pause or resume a stream. Raises `NotFound`."""
 
     asked_by = "any node"
     owner: str
@@ -89,7 +89,7 @@ class PauseAuditStreamRequest(Mutation[StreamView], frozen=True, tag=231):
 
 
 class DeleteAuditStreamRequest(Mutation[None], frozen=True, tag=232):
-    """Raises NotFound."""
+    """Delete a stream. Raises `NotFound`."""
 
     asked_by = "any node"
     owner: str
@@ -106,7 +106,7 @@ class DeleteAuditStreamRequest(Mutation[None], frozen=True, tag=232):
 async def _propose(
     leader: Coordinator, command: state.PutStream | state.PauseStream | state.DeleteStream
 ) -> None:
-    """Its record is one of the tenant whose stream it is, also where the operator works in another."""
+    """Propose a command, audited under the stream's tenant even if the operator is working in another tenant."""
     manager, caller = get_stream_manager(leader), current_caller()
     if caller is not None and command.owner and not caller.carries:
         caller = replace(caller, tenant=command.owner)

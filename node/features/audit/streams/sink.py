@@ -1,4 +1,4 @@
-"""What all ways to a receiver have in common."""
+"""The interface and shared helpers of sinks, which carry audit records to a receiver."""
 
 from __future__ import annotations
 
@@ -18,13 +18,15 @@ from node.language.steps.base import Settings
 from node.worker.http_steps.proxies import Proxies
 
 in_flight_bytes_max: Final = 1_000_000
-"""Sent to a receiver and not yet taken by it; the rest waits in the log."""
+"""The limit on bytes that are sent but not yet accepted. Further records wait in the log."""
 response_chars_max: Final = 200
-"""Of what a receiver says."""
+"""The maximum length of a receiver's text in an error message."""
 
 
 class SinkUnavailable(Exception):
-    """Nothing is known to have arrived. `rest_s`: the receiver wants to be left alone for so long."""
+    """Delivery failed, and nothing is known to have arrived. `retry_after_s` is the delay that the receiver
+    requested.
+    """
 
     def __init__(self, text: str, retry_after_s: float = 0.0) -> None:
         super().__init__(text)
@@ -34,9 +36,13 @@ class SinkUnavailable(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SinkConfig:
-    """What an outlet is made of. `secret` gives the present value of one by its name, and raises Away. `admit` looks
-    the receiver up, for a proxy or not, where access rules decide on its addresses; else None. It raises Away,
-    UrlRefused and OSError."""
+    """The settings and callbacks that a sink needs.
+
+    `secret` returns the current value of a named secret, or raises `SinkUnavailable`.
+
+    `admit` takes whether a proxy is used. If an egress policy applies, it returns the receiver's resolved and checked
+    IP addresses, and otherwise None. It raises `SinkUnavailable`, `UrlRefused` or `OSError`.
+    """
 
     spec: AuditStreamSpec
     address: StreamDestination
@@ -49,53 +55,60 @@ class SinkConfig:
 
 
 class AuditSink(Protocol):
-    """To one receiver. After Away it is closed, and another one is made."""
+    """The transport to one receiver. After `SinkUnavailable`, the sink is closed and replaced."""
 
     @property
     def confirms(self) -> bool:
-        """What `send` has returned from has arrived. Else only `settle` tells something."""
+        """Whether a successful `send` confirms delivery. If not, only `settle` gives evidence of it."""
         ...
 
     def frame_records(self, texts: Sequence[bytes], bodies: Sequence[bytes]) -> Sequence[bytes]:
-        """A message for each record; `bodies` is what it says of them."""
+        """Return one wire message per record, from its canonical text and its formatted body."""
         ...
 
     def frame_mark(self, at: int, body: bytes) -> bytes:
-        """The message of a mark."""
+        """Return the wire message for a checkpoint mark."""
         ...
 
     async def send(
         self, texts: Sequence[bytes], messages: Sequence[bytes], mark: Callable[[], bytes]
     ) -> list[RejectedRecords]:
-        """Hand over the messages of these records. `mark` makes one that a sound receiver takes. Raises Away."""
+        """Send the records' messages and return the rejections. Raises `SinkUnavailable`.
+
+        `mark` creates a probe message that a healthy receiver accepts.
+        """
         ...
 
     async def send_mark(self, message: bytes) -> None:
-        """Raises Away."""
+        """Send a checkpoint mark. Raises `SinkUnavailable`."""
         ...
 
     def check(self) -> None:
-        """Raises Away when the receiver has gone meanwhile."""
+        """Raise `SinkUnavailable` if the receiver has disconnected."""
         ...
 
     async def settle(self) -> None:
-        """Until the receiver has read all that was sent. Raises Away."""
+        """Wait until the receiver has read everything that was sent. Raises `SinkUnavailable`."""
         ...
 
     async def close(self) -> None:
-        """At once."""
+        """Close the connection immediately."""
         ...
 
 
 def tls_context(ca: str, certificate: str) -> ssl.SSLContext:
-    """Blocks. `certificate`: ours and its key, in PEM. Raises ValueError, whose text has nothing of either."""
+    """Build a TLS client context. This call blocks.
+
+    `certificate` holds the client certificate and key in PEM format. Raises `ValueError`, whose message quotes neither
+    argument.
+    """
     try:
         context = ssl.create_default_context(cadata=ca or None)
     except (ssl.SSLError, TypeError, ValueError):
         raise ValueError("the authority is no certificate in PEM (-----BEGIN CERTIFICATE-----)") from None
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an authority in the middle may be named
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # Allows an intermediate CA.
     if certificate:
-        with os.fdopen(open_memory("certificate"), "wb") as file:  # OpenSSL reads keys from files only
+        with os.fdopen(open_memory("certificate"), "wb") as file:  # OpenSSL reads keys only from files.
             file.write(certificate.encode("utf-8", "replace"))
             file.flush()
             try:
@@ -107,7 +120,7 @@ def tls_context(ca: str, certificate: str) -> ssl.SSLContext:
 
 
 def describe_connection_error(error: BaseException, *, may_lack_certificate: bool) -> str:
-    """Why a connection has failed, by the deepest cause; not the error's own text, which may have the address."""
+    """Describe the root cause of a connection failure, without the error's own text, which may contain the URL."""
     while error.__cause__ is not None:
         error = error.__cause__
     hint = "; if it wants a certificate: --certificate-secret" if may_lack_certificate else ""
@@ -131,7 +144,7 @@ def describe_connection_error(error: BaseException, *, may_lack_certificate: boo
 
 
 def sanitize_response(text: str, secret: str = "", path_and_query: str = "") -> str:
-    """What a receiver has said, as one short line without the secret, the path and the query that it was sent."""
+    """Shorten a receiver's text to one line, and redact the secret, path and query that were sent to it."""
     for part in (secret, *secret.split()[-1:], path_and_query, *path_and_query.split("?", 1)):
         text = text.replace(part, "…") if part not in ("", "/") else text
     line = "".join(char for char in " ".join(text.split())[: response_chars_max + 1] if char.isprintable())

@@ -1,4 +1,4 @@
-"""The audit log as all streams of a leader read it."""
+"""The audit log reader that all streams on a leader share."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from node.coordinator.state.store.audit import ChainPosition
 from node.features.audit.streams.formatter import parse_record_time
 
 backlog_per_s_max: Final = 50_000
-"""Records, of all streams together."""
-_SHARED_MAX: Final = 4  # reads of about 1 MB at most
+"""The limit on backlog records per second, across all streams."""
+_SHARED_MAX: Final = 4  # Cached reads, each of at most about 1 MB.
 
 
 class AuditStreamSource:
-    """Every coroutine raises what `AuditLog` does."""
+    """Shares and rate-limits reads of the audit log. Errors from `AuditLog` propagate."""
 
     def __init__(self, leader: Coordinator) -> None:
         self._leader = leader
@@ -26,21 +26,23 @@ class AuditStreamSource:
         self._backlog_due = 0.0
 
     def now(self) -> float:
-        """Cluster time."""
+        """Return the cluster time."""
         return self._leader.cluster_clock.now()
 
     @property
     def head_number(self) -> int:
-        """Of the last record, which may not be readable yet."""
+        """The number of the newest record, which may not be readable yet."""
         return self._leader.state.audit.number
 
     async def head(self) -> ChainPosition:
-        """See AuditLog."""
+        """Wait until the newest record is readable, and return its position."""
         return await self._leader.audit_log.head(is_patient=True)
 
     async def read_new(self, after: int) -> AuditRecordRange:
-        """What the store has behind this record; it is never flushed for that. Streams in step share one read."""
-        # by place: who waits for an archive holds up no other
+        """Read the stored records that follow `after`, without forcing a flush. Streams at one position
+        share the read.
+        """
+        # Lock per position, so that a stream that waits for an archive does not block the others.
         async with self._reading.setdefault(after, asyncio.Lock()):
             read = self._shared.get(after) or await self._leader.audit_log.read(after, self.head_number)
             if read.texts:
@@ -50,7 +52,7 @@ class AuditStreamSource:
             return read
 
     async def read_backlog(self, after: int, up_to: int) -> AuditRecordRange:
-        """Of a backlog, when it is its turn."""
+        """Read backlog records, waiting for the shared rate limit."""
         time = asyncio.get_running_loop().time
         await asyncio.sleep(max(0.0, self._backlog_due - time()))
         read = await self._leader.audit_log.read(after, up_to)
@@ -58,7 +60,7 @@ class AuditStreamSource:
         return read
 
     async def time_after(self, after: int) -> float | None:
-        """Of the first record behind this one that there still is; None while it cannot be read."""
+        """Return the time of the first surviving record that follows `after`, or None if it is not readable yet."""
         read = await self._leader.audit_log.read(after, after + 1)
         if read.start.number > after:
             read = await self._leader.audit_log.read(read.start.number, read.start.number + 1)

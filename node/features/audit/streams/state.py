@@ -1,4 +1,4 @@
-"""Streams of the audit log: where each goes, and how far its receiver has confirmed it."""
+"""The replicated state of audit streams: their destinations and confirmed progress."""
 
 from __future__ import annotations
 
@@ -16,39 +16,42 @@ from node.features.audit.streams.progress import StreamProgress
 
 LEVEL: Final = 9
 
-# `apply` decides by these three: other numbers need a feature level.
+# `apply` depends on these three limits, so changing one requires a new feature level.
 cluster_streams_max: Final = 16
 per_tenant_max: Final = 4
 all_tenant_streams_max: Final = 128
-"""Of all tenants together: the leader serves each."""
+"""The limit across all tenants, needed because the leader serves every stream."""
 
-StreamKey = tuple[str, str]  # (the tenant that owns it, or CLUSTER; name)
+StreamKey = tuple[str, str]  # (owning tenant or CLUSTER, name)
 StreamFormat = Literal["plain", "ocsf"]
 
 
 class AuditStreamSpec(Struct, frozen=True, array_like=True, kw_only=True):
-    """What whoever made a stream has said. Secrets are named, and are those of the tenant `secrets_of`."""
+    """The user's configuration of a stream. Secrets are referenced by name, in the tenant `secrets_of`."""
 
     to: str
     form: StreamFormat = "plain"
     tenant: str | None = None
-    """Only its records; None: all."""
+    """The tenant whose records are sent, or None for all tenants."""
     actions: tuple[str, ...] = ()
     only_refused: bool = False
     ca: str = ""
-    """PEM; without it the system's authorities count."""
+    """The trusted CA certificates in PEM format. If empty, the system's CAs are used."""
     secrets_of: str = ""
     certificate_secret: str = ""
     header: str = "Authorization"
     header_secret: str = ""
     backlog_per_s: int = 5000
     by_operator: bool = False
-    """Then the rules for the addresses of `http` steps do not bind it."""
+    """Whether the operator created the stream, which exempts it from the URL restrictions of `http` steps."""
 
 
 class AuditStream(Struct, frozen=True, array_like=True):
-    """It belongs to the cluster, or to the tenant in its key. `run` tells its place from that of an earlier stream of
-    its name, and from the place that it had before it was set back. `down_since`: 0 while it is not."""
+    """A stream that belongs to the cluster or to the tenant in its key.
+
+    `run` distinguishes its progress from that of an earlier stream with the same name, and from its own progress before
+    a rewind. `down_since` is 0 unless the stream is down.
+    """
 
     spec: AuditStreamSpec
     revision: int
@@ -66,21 +69,24 @@ STREAMS: Final = Table(
 
 
 def stream_label(key: StreamKey) -> str:
-    """In messages and metrics."""
+    """Return the stream's name for messages and metrics."""
     return key[1] if key[0] == CLUSTER else "/".join(key)
 
 
 def unknown_stream_message(key: StreamKey) -> str:
-    """The text for one that is not there."""
+    """Return the error message for a stream that does not exist."""
     return (
         f"there is no stream {stream_label(key)}; `thaiyyal-node audit stream list` has those that there are"
     )
 
 
 class PutStream(Command, frozen=True, tag=230):
-    """Make or change one. `after`: it begins, or begins again, behind this record, but never behind one that it
-    has still to send; None: a new one with the next record, and another keeps its place. `origin`: of its address, for
-    the audit log; a path may hold a secret."""
+    """Create or update a stream.
+
+    The stream starts or restarts after record `after`, but never skips an unsent record. If `after` is None, a new
+    stream starts at the next record and an existing one keeps its position. `origin` is the URL for the audit record,
+    without the path, which may contain a secret.
+    """
 
     feature_level = LEVEL
     owner: str
@@ -122,7 +128,7 @@ class PutStream(Command, frozen=True, tag=230):
 
 
 class PauseStream(Command, frozen=True, tag=231):
-    """Send nothing, or go on. It keeps its place."""
+    """Pause or resume a stream, keeping its position."""
 
     feature_level = LEVEL
     owner: str
@@ -138,7 +144,7 @@ class PauseStream(Command, frozen=True, tag=231):
 
 
 class DeleteStream(Command, frozen=True, tag=232):
-    """Forget it, and its place."""
+    """Delete a stream and its position."""
 
     feature_level = LEVEL
     owner: str
@@ -153,7 +159,7 @@ class DeleteStream(Command, frozen=True, tag=232):
 
 
 class RecordStreamProgress(InternalCommand, frozen=True, tag=233):
-    """Its receiver has confirmed so much. It leaves no record, which would have to be sent in its turn."""
+    """Store a stream's confirmed progress. This writes no audit record, because that would have to be streamed too."""
 
     feature_level = LEVEL
     owner: str
@@ -169,7 +175,10 @@ class RecordStreamProgress(InternalCommand, frozen=True, tag=233):
 
 
 class RecordStreamHealth(Command, frozen=True, tag=234):
-    """It has been failing `since`, or with 0 works again. Refused where that is no news: one record for each."""
+    """Record that a stream has been down since `since`, or has recovered if that is 0.
+
+    The command is refused if the health is unchanged, so each change has exactly one audit record.
+    """
 
     feature_level = LEVEL
     owner: str

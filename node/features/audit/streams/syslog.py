@@ -1,8 +1,9 @@
-"""Syslog over TLS: messages by RFC 5424, each behind its length by RFC 5425.
+"""Sends syslog over TLS: RFC 5424 messages with the length prefix of RFC 5425.
 
-Syslog confirms nothing, and the system of a receiver that stands still takes bytes all the same. But a receiver answers
-the end of a connection only when it has read all before it (RFC 5425, section 4.4): `settle` ends it, and opens anew.
-TLS runs on a plain socket here, since asyncio's transports do not tell an answered end from one that was given up.
+Syslog has no acknowledgements, and the kernel of a stalled receiver still accepts bytes. However, a receiver responds
+to a TLS close only after reading all earlier data (RFC 5425, section 4.4), so `settle` closes the connection and
+reconnects. TLS runs on a raw socket, because asyncio's transports do not distinguish an acknowledged close from an
+abandoned one.
 """
 
 from __future__ import annotations
@@ -28,16 +29,16 @@ from node.features.audit.streams.sink import (
 from node.language.steps.url_rules import UrlRefused
 from node.worker.connections.resolver import addresses_of, check_addresses, lookup_addresses
 
-_AUDIT: Final = 13 * 8  # the facility "log audit"
+_AUDIT: Final = 13 * 8  # The "log audit" facility.
 _WARNING, _NOTICE, _INFORMATIONAL = 4, 5, 6
 _WRITE_CHUNK_BYTES: Final = 256 * 1024
-"""Bytes that are encrypted in one turn of the loop. The socket keeps twice as many: under 1 MB are in flight."""
+"""The bytes encrypted per event loop iteration. The socket buffers twice as many, so less than 1 MB is in flight."""
 _REJECTION_WAIT_S: Final = 0.2
-"""With TLS 1.3 a receiver refuses our certificate only after the handshake."""
+"""The time to wait for a rejection of the client certificate, which TLS 1.3 sends only after the handshake."""
 
 
 class SyslogSink:
-    """See Outlet."""
+    """An `AuditSink` for syslog over TLS."""
 
     confirms = False
 
@@ -51,7 +52,7 @@ class SyslogSink:
         self._has_settled = False
 
     def frame_records(self, texts: Sequence[bytes], bodies: Sequence[bytes]) -> Sequence[bytes]:
-        """See Outlet. Records of one batch have one time, and so one head."""
+        """Return length-prefixed messages. Consecutive records with the same time and severity reuse one header."""
         messages, known, head = [], (-1, False), b""
         for text, body, is_refusal in zip(texts, bodies, are_refusals(texts), strict=True):
             kind = parse_record_time(text), is_refusal
@@ -64,7 +65,7 @@ class SyslogSink:
         return messages
 
     def frame_mark(self, at: int, body: bytes) -> bytes:
-        """See Outlet."""
+        """Return the length-prefixed message for a mark."""
         message = self._header(_NOTICE, at, b"mark") + body
         return b"%d %b" % (len(message), message)
 
@@ -77,12 +78,12 @@ class SyslogSink:
     async def send(
         self, texts: Sequence[bytes], messages: Sequence[bytes], mark: Callable[[], bytes]
     ) -> list[RejectedRecords]:
-        """See Outlet."""
+        """Write the messages. The result is always empty, because syslog cannot reject records."""
         await self.send_mark(b"".join(messages))
         return []
 
     async def send_mark(self, message: bytes) -> None:
-        """See Outlet."""
+        """Write framed data, connecting first if necessary."""
         connection, data = self._connection or await self._connect(), memoryview(message)
         for start in range(0, len(data), _WRITE_CHUNK_BYTES):
             with self._translate_errors("it has taken nothing"):
@@ -91,13 +92,13 @@ class SyslogSink:
             await asyncio.sleep(0)
 
     def check(self) -> None:
-        """See Outlet."""
+        """Raise `SinkUnavailable` if the receiver has disconnected."""
         if self._connection is not None:
             with self._translate_errors(""):
                 self._connection.check()
 
     async def settle(self) -> None:
-        """See Outlet."""
+        """Close the connection cleanly to confirm that all data was read, then reconnect."""
         if self._connection is not None:
             with self._translate_errors("it has not read what was sent"):
                 async with asyncio.timeout(self._config.response_timeout_s):
@@ -107,7 +108,7 @@ class SyslogSink:
         await self._connect()
 
     async def close(self) -> None:
-        """See Outlet."""
+        """Close the socket immediately."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
@@ -151,7 +152,7 @@ class SyslogSink:
 
 
 class _TlsConnection:
-    """One connection. Every method but `close` raises OSError."""
+    """A TLS connection on a raw socket. Every method except `close` can raise `OSError`."""
 
     def __init__(self, plain: socket.socket, context: ssl.SSLContext, host: str) -> None:
         self._plain = plain
@@ -176,7 +177,7 @@ class _TlsConnection:
         await self._flush()
 
     def check(self) -> None:
-        """Takes what the receiver has sent: tickets of TLS, an alert, or its end."""
+        """Process incoming data without blocking: session tickets, an alert, or a close."""
         try:
             data = self._plain.recv(65536)
         except BlockingIOError:
@@ -186,12 +187,14 @@ class _TlsConnection:
             raise ConnectionError
 
     async def shutdown(self) -> None:
-        """Until the receiver has ended it too. One that has left something unread resets it instead."""
+        """Close TLS and wait for the receiver to do so too. A receiver with unread data resets the
+        connection instead.
+        """
         self.check()
         with contextlib.suppress(ssl.SSLWantReadError):
             self._tls.unwrap()
         await self._flush()
-        with contextlib.suppress(OSError):  # it has answered already
+        with contextlib.suppress(OSError):  # The receiver has already closed.
             self._plain.shutdown(socket.SHUT_WR)
         while await self._receive():
             if self._has_ended():
@@ -222,7 +225,7 @@ class _TlsConnection:
 
 
 async def _connect_any(addresses: Sequence[str], port: int, within_s: float) -> socket.socket:
-    """To the first that answers; each has its share of the time."""
+    """Connect to the first address that responds. Each gets an equal share of the timeout."""
     failure: OSError = socket.gaierror()
     for address in addresses:
         with contextlib.ExitStack() as undo:

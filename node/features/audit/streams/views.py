@@ -1,4 +1,4 @@
-"""What the leader says of a stream."""
+"""The status of a stream, as the leader reports it."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ StreamState = Literal["starting", "up", "retrying", "down", "paused"]
 
 
 class StreamView(Struct, frozen=True, kw_only=True):
-    """`behind`: records that it has not looked at; `behind_s`: the age of the oldest. `since`: it has been failing;
-    else 0. The other fields are those of `Progress`."""
+    """A stream's configuration, health and progress.
+
+    `behind` counts the unprocessed records, and `behind_s` is the age of the oldest. `since` is when the stream started
+    failing, or 0. The fields after these come from `StreamProgress`.
+    """
 
     owner: str
     name: str

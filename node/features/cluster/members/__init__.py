@@ -1,1 +1,4 @@
-"""Who belongs to the cluster, and who may join it."""
+"""Cluster membership: members, voters, drains and join tokens.
+
+Start with `api.py`. `openapi.py` has the response schemas.
+"""

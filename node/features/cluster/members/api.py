@@ -1,7 +1,7 @@
-"""/v1/cluster: who is a member, who votes, join tokens, drains, leadership.
+"""The routes of /v1/cluster: members, voters, join tokens, drains and leadership.
 
-Every node answers these routes for the whole cluster; what is asked goes to the leader by `ClusterAdmin`. Only `leave`
-is about the node that is asked.
+Every node serves these routes for the whole cluster, and forwards requests to the leader through `ClusterAdmin`. Only
+`leave` applies to the node that receives the request.
 """
 
 from __future__ import annotations
@@ -32,23 +32,26 @@ TAG_ABOUT: Final = "Members, votes, join tokens, drains, backup"
 
 log = logging.getLogger(__name__)
 
-# Whoever scales workers keeps one for a year, and uses it up day by day; the default is an hour and one node.
+# An autoscaler may use one token for a year and for many workers. The default is one hour and one node.
 token_ttl_s_max: Final = 366 * 86400.0
 token_uses_max: Final = 100_000
-within_s_max: Final = 86_400.0  # as `--drain-time`
+within_s_max: Final = 86_400.0  # The same limit as `--drain-time`.
 node_name_chars_max: Final = 300  # an id, a prefix of one, or host:port
 
 
 class DrainBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/cluster/members/{id}/drain`; `on` false takes a drain back. `within_s`: the node will be gone in so
-    many seconds, and what will not end there by then goes to others at once."""
+    """The body of `POST /v1/cluster/members/{id}/drain`. Set `on` to false to cancel a drain.
+
+    `within_s` announces that the node will be gone in that many seconds. Tasks that will not finish by then move to
+    other nodes immediately.
+    """
 
     on: bool = True
     within_s: Annotated[float, Meta(ge=0, le=within_s_max)] | None = None
 
 
 class PauseBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/cluster/members/{id}/pause`; `on` false takes a pause back."""
+    """The body of `POST /v1/cluster/members/{id}/pause`. Set `on` to false to resume the node."""
 
     on: bool = True
     by: Annotated[str, Meta(max_length=200)] = ""
@@ -56,13 +59,13 @@ class PauseBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class LeadershipBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/cluster/leadership`; without `to` the best of the other voters."""
+    """The body of `POST /v1/cluster/leadership`. Without `to`, the most suitable other voter is chosen."""
 
     to: Annotated[str, Meta(min_length=1, max_length=node_name_chars_max)] | None = None
 
 
 class TokenBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/cluster/tokens`: what may join with it, for how long, how often."""
+    """The body of `POST /v1/cluster/tokens`: the token's allowed role, lifetime and number of uses."""
 
     role: Literal["voter", "worker", "any"] = "any"
     ttl_s: Annotated[float, Meta(ge=1, le=token_ttl_s_max)] = 3600.0
@@ -71,7 +74,10 @@ class TokenBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class TrustBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/cluster/trust`: what is replaced; `finish`: without waiting for nodes that are away."""
+    """The body of `POST /v1/cluster/trust`.
+
+    `replace` selects the CA or the gossip keys. `finish` completes the rotation without waiting for unreachable nodes.
+    """
 
     replace: Literal["ca", "gossip_keys"]
     finish: bool = False
@@ -79,9 +85,9 @@ class TrustBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 @Route("GET /v1/cluster", "getCluster", Permission.CLUSTER, {200: "Cluster"}, problems=(400, 503))
 async def view(call: Call) -> AnyReply:
-    """The cluster: who leads, how many losses it survives, what is being done.
+    """Get the cluster's leader, its fault tolerance, and the changes in progress.
 
-    `answered_by` and `time` are of the node that was asked.
+    `answered_by` and `time` refer to the node that received the request.
     """
     call.query()
     document = msgspec.to_builtins(await call.node.admin.view())
@@ -92,9 +98,9 @@ async def view(call: Call) -> AnyReply:
 
 @Route("GET /v1/cluster/members", "listMembers", Permission.CLUSTER, {200: "Members"}, problems=(400, 503))
 async def list_members(call: Call) -> AnyReply:
-    """Every node: vote, status, load.
+    """List all nodes with their voting role, status and load.
 
-    The leader first, then by vote and id.
+    The leader comes first. The others are sorted by voting role and ID.
     """
     call.query()
     members = await call.node.admin.members()
@@ -112,7 +118,7 @@ async def list_members(call: Call) -> AnyReply:
     row="members id",
 )
 async def drain(call: Call) -> AnyReply:
-    """Give a node no new tasks (or give it tasks again); a node is an id, a prefix of one, or an address."""
+    """Drain a node, so that it gets no new tasks, or cancel a drain. Name it by ID, ID prefix or host:port."""
     fields = await call.read(DrainBody)
     if fields.within_s is not None and not fields.on:
         message = "within_s begins a drain, and on=false takes one back: give one of them"
@@ -133,7 +139,7 @@ async def drain(call: Call) -> AnyReply:
     row="members id",
 )
 async def pause(call: Call) -> AnyReply:
-    """Give a node no new tasks, or give it some again; it stays, as leader and voter too."""
+    """Pause or resume the assignment of tasks to a node. Its role as a leader or voter is not affected."""
     fields = await call.read(PauseBody)
     view = await call.node.admin.pause(
         _node_parameter(call), on=fields.on, by=fields.by, reason=fields.reason
@@ -154,9 +160,10 @@ async def pause(call: Call) -> AnyReply:
     row="members id",
 )
 async def remove(call: Call) -> AnyReply:
-    """Forget a node for ever; 409 while it lives and is not drained.
+    """Remove a node permanently. The response is 409 if it is alive and not drained.
 
-    `force`: even though it lives. `revoke`: it is cut off whatever it does, and what it knows is replaced.
+    `force` removes it even if it is alive. `revoke` cuts it off without its cooperation, and rotates the keys that it
+    knows.
     """
     query = call.query()
     force, revoke = query.flag("force"), query.flag("revoke")
@@ -177,9 +184,9 @@ async def remove(call: Call) -> AnyReply:
     problems=UPDATE_PROBLEMS,
 )
 async def replace_trust(call: Call) -> AnyReply:
-    """Replace the cluster's CA or gossip's keys, step by step while everything runs.
+    """Rotate the cluster's CA or its gossip keys without downtime.
 
-    The answer comes when that is decided; `trust` of the cluster says when it is done.
+    The response is sent once the rotation is accepted. The cluster's `trust` field shows when it is complete.
     """
     fields = await call.read(TrustBody)
     return Reply(
@@ -197,7 +204,7 @@ async def replace_trust(call: Call) -> AnyReply:
     is_node_local=True,
 )
 async def leave(call: Call) -> AnyReply:
-    """The node that is asked drains, is no member any more, and ends."""
+    """Drain the node that receives this request, remove it from the cluster, and stop it."""
     if call.request.body_exists:
         await call.body()
     await call.node.admin.leave()
@@ -215,7 +222,7 @@ async def leave(call: Call) -> AnyReply:
     is_audited=True,
 )
 async def leadership(call: Call) -> AnyReply:
-    """Another voter leads."""
+    """Transfer leadership to another voter."""
     fields = await call.read(LeadershipBody)
     with _not_found_hint(_MEMBERS_LIST):
         return Reply(as_json({"leader_id": await call.node.admin.transfer_leadership(fields.to)}))
@@ -232,7 +239,7 @@ async def leadership(call: Call) -> AnyReply:
     is_secret=True,
 )
 async def create_token(call: Call) -> AnyReply:
-    """A join token; its text is in this answer only."""
+    """Create a join token. Its secret text is shown only in this response."""
     fields = await call.read(TokenBody)
     token = await call.node.admin.create_token(
         role=fields.role, ttl_s=fields.ttl_s, uses=fields.uses, note=fields.note
@@ -249,7 +256,7 @@ async def create_token(call: Call) -> AnyReply:
     is_dry_run=True,
 )
 async def list_tokens(call: Call) -> AnyReply:
-    """Tokens that can still be used."""
+    """List the join tokens that can still be used."""
     call.query()
     tokens = sorted(await call.node.admin.tokens(), key=lambda token: -token.created_at)
     return Reply(as_json({"tokens": [_token_object(token) for token in tokens]}))
@@ -263,7 +270,7 @@ async def list_tokens(call: Call) -> AnyReply:
     problems=(404, 429, 503, 507),
 )
 async def revoke_token(call: Call) -> AnyReply:
-    """Nothing can join with it any more."""
+    """Revoke a join token, so that no more nodes can join with it."""
     token_id = call.parameters["id"]
     with _not_found_hint(_TOKENS_LIST):
         if not 0 < len(token_id) <= 100:
@@ -280,7 +287,7 @@ _TOKENS_LIST: Final = (
 
 @contextlib.contextmanager
 def _not_found_hint(hint: str) -> Iterator[None]:
-    """What is not found here is no execution and no workflow: say where to look."""
+    """Add a hint to `NotFound` errors, in place of the default one about executions and workflows."""
     try:
         yield
     except NotFound as error:
@@ -288,7 +295,7 @@ def _not_found_hint(hint: str) -> Iterator[None]:
 
 
 def _node_parameter(call: Call) -> str:
-    """An id, a unique prefix of one, or an address: the leader knows which."""
+    """Return the path's node name: an ID, a unique ID prefix or host:port. The leader resolves it."""
     name = call.parameters["id"]
     if not 0 < len(name) <= node_name_chars_max or not name.isprintable():
         message = f"a node is named by its id, a prefix of it, or its address, got {name[:100]!r}"

@@ -1,4 +1,4 @@
-"""The cluster: members, votes, join tokens, trust, backup."""
+"""The OpenAPI response schemas of the cluster routes."""
 
 from __future__ import annotations
 

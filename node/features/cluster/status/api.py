@@ -1,4 +1,4 @@
-"""The node about itself: health, readiness, status, step types, metrics, what it is made of."""
+"""The routes that describe a node: health, readiness, status, step types, metrics and the SBOM."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ _METRICS_MEDIA_TYPES: Final = ("application/openmetrics-text", "text/plain", "te
 
 @Route("GET /healthz", "getHealthz", Permission.OPEN, {200: "Health"})
 async def healthz(call: Call) -> AnyReply:
-    """200 while the process answers.
+    """Check liveness. The response is 200 as long as the process can respond.
 
-    A liveness probe must not depend on anything else.
+    The check depends on nothing else, so it is suitable for a liveness probe.
     """
     return Reply(b'{"status":"healthy"}\n')
 
@@ -52,9 +52,9 @@ async def healthz(call: Call) -> AnyReply:
     ),
 )
 async def readyz(call: Call) -> AnyReply:
-    """200 when starts are accepted.
+    """Check readiness. The response is 200 if the node accepts new executions.
 
-    Here or through this node: a leader is known and answers.
+    That requires a known leader that responds, which can be this node or another.
     """
     vicinity = call.node.watch.vicinity
     if vicinity is not None and (reason := vicinity.cut_off()):
@@ -78,9 +78,9 @@ def _not_ready(reason: str, status: str = "not_ready") -> Reply:
 
 @Route("GET /v1/status", "getStatus", Permission.CLUSTER, {200: "Status"})
 async def status(call: Call) -> AnyReply:
-    """The node at this moment.
+    """Get the current status of this node.
 
-    `leader` has the queues and figures of the one that leads.
+    `leader` has the queues and statistics of the cluster's leader.
     """
     leader = await call.node.engine.leader_stats() if isinstance(call.node.engine, ForwardingEngine) else None
     reason = call.node.ready()
@@ -96,7 +96,7 @@ async def status(call: Call) -> AnyReply:
 
 @Route("GET /v1/sbom", "getSbom", Permission.CLUSTER, {200: ""}, problems=(429,), content=_CYCLONEDX)
 async def sbom(call: Call) -> AnyReply:
-    """What this node is made of, by CycloneDX 1.6, with the hashes of its step modules as they were loaded."""
+    """Get this node's software bill of materials (CycloneDX 1.6), with the hashes of its loaded step modules."""
     facts, modules, now = call.node.facts(), call.node.step_modules, time_text(time.time())
     packages = call.node.catalog.unpacked()
     document = await call.server.decode(
@@ -113,7 +113,7 @@ _PINS_QUERY: Final = query(
 
 
 async def _step_types(call: Call) -> list[Mapping[str, Any]]:
-    """As a workflow with these pins gets them (workflow/packages/pins.py)."""
+    """Return the step types that a workflow gets with the requested package pins (node/language/packages/pins.py)."""
     catalog, types_by_name = (
         await call.node.catalog.shelf(),
         {each["name"]: each for each in call.node.step_types()},
@@ -139,14 +139,14 @@ async def _step_types(call: Call) -> list[Mapping[str, Any]]:
     problems=(400,),
 )
 async def step_types(call: Call) -> AnyReply:
-    """Step types of this node and of the cluster's packages, and the functions of expressions."""
+    """List the step types of this node and of the cluster's packages, and the functions of expressions."""
     offered = [function._asdict() for function in describe_functions()]
     return Reply(as_json({"step_types": await _step_types(call), "functions": offered}))
 
 
 @Route("GET /v1/openapi.json", "getOpenApi", Permission.LOOK, {200: ""})
 async def openapi(call: Call) -> AnyReply:
-    """This document."""
+    """Get this OpenAPI document."""
     return Reply(await asyncio.to_thread(call.server.document))
 
 
@@ -160,7 +160,7 @@ async def openapi(call: Call) -> AnyReply:
     content="application/schema+json",
 )
 async def get_workflow_schema(call: Call) -> AnyReply:
-    """JSON Schema of payloads of both levels of the language, with the step types of modules and packages."""
+    """Get the JSON Schema of workflows in both language versions, with the step types of modules and packages."""
     own = {kind["name"]: kind for kind in await _step_types(call) if "schema" in kind}
     document = await asyncio.to_thread(lambda: as_json(with_custom_types(workflow_schema(), own)))
     return Reply(document, content_type="application/schema+json")
@@ -174,7 +174,7 @@ async def get_workflow_schema(call: Call) -> AnyReply:
     content="text/plain, application/openmetrics-text",
 )
 async def metrics(call: Call) -> AnyReply:
-    """Metrics, in the format of Prometheus or as OpenMetrics, as `Accept` says."""
+    """Get metrics in the Prometheus or OpenMetrics format, depending on the `Accept` header."""
     from node.telemetry.collector import build_registry
 
     encode, content_type = _negotiate_format(call.request.headers.get("Accept", ""))
@@ -197,14 +197,14 @@ def _metric_values(call: Call) -> Mapping[str, Any]:
 
 
 def _negotiate_format(accept: str) -> tuple[Callable[[Collector], bytes], str]:
-    """(how to write a registry, its media type). Who names nothing that there is gets the text: scrapers read it."""
+    """Return the metrics encoder and its media type. The fallback is the text format, which all scrapers read."""
     from prometheus_client.exposition import choose_encoder
 
     for name, entry in parse_accept_header(accept):
         if name in _METRICS_MEDIA_TYPES and entry.isascii():
             try:
                 return choose_encoder(entry)
-            except (ValueError, TypeError):  # a version that is none
+            except (ValueError, TypeError):  # The version parameter is invalid.
                 break
     return choose_encoder("")
 

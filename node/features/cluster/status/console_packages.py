@@ -1,7 +1,7 @@
-"""The packages of npm that the console is made of, as CycloneDX has them.
+"""Lists the console's npm packages in the CycloneDX format.
 
-A checkout has them in `web/package-lock.json`; wheel and sdist get a file of them. Stands alone: `hatch_build.py` and
-`deploy/dist.py` run it before anything is installed.
+A checkout reads them from `web/package-lock.json`; the wheel and the sdist contain a generated file. This module must
+use only the standard library, because `hatch_build.py` and `deploy/dist.py` run it before anything is installed.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _NODE_MODULES: Final = "node_modules/"
 
 
 def console_packages() -> dict[str, list[Any]]:
-    """`components`, the console itself before its packages, and `dependencies`; both empty when nothing is known."""
+    """Return `components`, with the console itself first, and `dependencies`. Both are empty without a source."""
     here = Path(__file__)
     built, lock = here.with_name(PACKAGES_FILE), here.parents[4] / "web" / "package-lock.json"
     if built.exists():
@@ -31,7 +31,7 @@ def console_packages() -> dict[str, list[Any]]:
 
 
 def _from_lock_file(lock: Any) -> dict[str, list[Any]]:
-    """Without what only builds and tests it."""
+    """Convert an npm lock file, without the development dependencies."""
     shipped = {
         location: package
         for location, package in lock["packages"].items()
@@ -64,7 +64,7 @@ def _component(location: str, package: Any) -> dict[str, Any]:
 
 
 def _resolve_dependency(location: str, name: str, shipped: dict[str, Any]) -> str:
-    """As Node.js looks for it: beside the package, then further out. "": it is not there."""
+    """Return the location of a dependency, or "" if it is missing. Like Node.js, search from the package outward."""
     while location and f"{location}/{_NODE_MODULES}{name}" not in shipped:
         location = location.rpartition(_NODE_MODULES)[0].rstrip("/")
     found = f"{location}/{_NODE_MODULES}{name}" if location else _NODE_MODULES + name

@@ -1,5 +1,8 @@
-"""What a running node is made of, as CycloneDX 1.6: Python, all that is installed beside it, the console's packages,
-its step packages, and the files of its step types. It reads the disk: call it in a thread."""
+"""Builds the software bill of materials (SBOM) of a running node, as CycloneDX 1.6.
+
+It lists Python, the installed distributions, the console's packages, the step packages and the step modules. It reads
+the disk, so call it in a thread.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ DISTRIBUTION_NAME: Final = "thaiyyal-node"
 _REQUIREMENT_NAME: Final = re.compile(r"[A-Za-z0-9._-]+")
 _EXTRA_MARKER: Final = re.compile(r";.*\bextra\s*==")
 _LICENCE_CHARS_MAX: Final = 100
-"""Of its name; some packages have all its text there."""
+"""The longest license name. Some packages put the whole license text in that field."""
 
 
 def bill_of_materials(
@@ -29,7 +32,11 @@ def bill_of_materials(
     at: str,
     packages: Mapping[str, Sequence[Wheel]] | None = None,
 ) -> dict[str, Any]:
-    """`facts`: those of `/v1/status`. `at`: now, as RFC 3339 writes it. `packages`: see Catalog.unpacked."""
+    """Return the SBOM document.
+
+    `facts` are the node's fields of `/v1/status`, `at` is the current time in RFC 3339, and `packages` is the result of
+    `Catalog.unpacked`.
+    """
     installed, console = _installed(), console_packages()
     python = {
         "type": "platform",
@@ -70,7 +77,10 @@ def bill_of_materials(
 
 
 def _installed() -> dict[str, Distribution]:
-    """By name. Of two the one that `import` finds; what is half removed has no name."""
+    """Return the installed distributions by name.
+
+    Among duplicates, the one that `import` finds is used. Partly removed distributions have no name and are skipped.
+    """
     found: dict[str, Distribution] = {}
     for each in distributions():
         metadata = each.metadata

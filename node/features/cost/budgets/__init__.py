@@ -1,6 +1,9 @@
-"""Budgets by day or month, for a tenant or one of its workflows.
+"""Daily or monthly budgets for a tenant or one of its workflows.
 
-The rows and the gate are in node/coordinator/state/budgets.py and node/coordinator/run/gate.py. Here is what counts
-money: `spending.py` prices and forecasts, `judging.py` commits what it has found by the commands of `state.py`, and
-`watching.py` does that every ten seconds, starts `notify`, and lets go what need not be held.
+Start with `spending.py`, which computes and forecasts spending. `evaluation.py` commits the results with the commands
+in `state.py`. `monitor.py` does that every ten seconds, starts `notify` workflows, and releases executions that no
+longer have to wait.
+
+Budgets are stored in node/coordinator/state/cost/budgets.py, and enforced in
+node/coordinator/run/lifecycle/admission.py.
 """

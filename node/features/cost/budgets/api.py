@@ -1,4 +1,4 @@
-"""/v1/cost/budgets: each with what it has spent, priced when it is asked for."""
+"""Routes for /v1/cost/budgets. Each budget's spending is computed on request."""
 
 from __future__ import annotations
 
@@ -59,15 +59,19 @@ from thaiyyal.api.workflows.names import format_pinned_name, split_name
 __all__ = ["delete_budget", "get_budget", "list_budgets", "put_budget"]
 
 _AMOUNT: Final = re.compile(r"(0|[1-9][0-9]{0,8})(\.[0-9]{1,9})?")
-"""In billionths it has less than 63 bits."""
+"""The format of an amount. In billionths, it fits in 63 bits."""
 _WORKFLOW: Final = re.compile(r"[A-Za-z0-9._~:-]{1,200}")
 
 
 class BudgetBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/cost/budgets/{id}`: what is left out stays as it is, and null takes it away. `amount`: decimal text, in
-    the currency of the price list; a new budget needs it. `then`: what becomes of new executions when it is used up;
-    `hold` at first. `warn`: a part of the amount, as 0.8. `notify`: a workflow of the tenant that is started once at
-    each of the two; it may say a version or a label, as `tell@3`. `except_priority`: this one and higher ones pass."""
+    """The request body of `PUT /v1/cost/budgets/{id}`. Omitted fields are unchanged, and null clears a field.
+
+    `amount` is a decimal string in the currency of the price list, and is required for a new budget. `then` sets what
+    happens to new executions when the budget is used up, and defaults to `hold`. `warn` is the warning threshold as a
+    fraction of the amount, such as 0.8. `notify` names a workflow of the tenant that is started once at each of the two
+    thresholds, optionally with a version or label, such as `alert@3`. Executions with a priority of `except_priority`
+    or higher are exempt.
+    """
 
     amount: Annotated[str, Meta(max_length=100)] | UnsetType = UNSET
     then: BudgetAction | UnsetType = UNSET
@@ -93,7 +97,7 @@ class BudgetBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource="Some",
 )
 async def list_budgets(call: Call) -> AnyReply:
-    """The budgets, each with what it has spent and when it will be used up."""
+    """List budgets, with their spending and a forecast of when they will be used up."""
     values, caller = call.query(), call.caller
     limit, after = values.integer("limit", 100), budget_key(values.get("cursor", "")[:500])
     all_tenants = values.flag("all_tenants")
@@ -117,7 +121,7 @@ async def list_budgets(call: Call) -> AnyReply:
     resource="Some",
 )
 async def get_budget(call: Call) -> AnyReply:
-    """One budget: `shop:month`, `shop:day`, or of a workflow `shop:month:order`."""
+    """Get a budget by ID, such as `shop:month`, `shop:day`, or `shop:month:order` for one workflow."""
     return _reply(call, await call.call_leader(GetBudget(_key(call))))
 
 
@@ -128,7 +132,7 @@ async def _previous_terms(call: Call) -> dict[str, Any]:
 
 
 async def _previous_values_of_changed_fields(call: Call) -> object:
-    """Whoever agrees would take what is left out for removed."""
+    """Return the current values of only the fields in the request, so that approvers do not read others as removed."""
     body = await call.read(BudgetBody)
     return {
         name: was for name, was in (await _previous_terms(call)).items() if getattr(body, name) is not UNSET
@@ -146,9 +150,9 @@ async def _previous_values_of_changed_fields(call: Call) -> object:
     before=_previous_values_of_changed_fields,
 )
 async def put_budget(call: Call) -> AnyReply:
-    """Set a budget, or change what is named of it.
+    """Create a budget, or update the given fields.
 
-    It is judged before the answer; what it need not hold any more goes on from then.
+    The budget is evaluated before the response is sent. Executions that it no longer blocks then continue.
     """
     body, key = await call.read(BudgetBody), _key(call)
     named = {name: value for name, value in asdict(body).items() if value is not UNSET}
@@ -175,7 +179,7 @@ async def put_budget(call: Call) -> AnyReply:
     before=_previous_terms,
 )
 async def delete_budget(call: Call) -> AnyReply:
-    """Remove a budget; what it holds goes on."""
+    """Delete a budget. The executions that it blocks continue."""
     await call.call_leader(DeleteBudgetMutation(_key(call)))
     return Reply(b"", status=204, content_type="")
 
@@ -193,7 +197,7 @@ def _key(call: Call) -> BudgetKey:
 
 
 def _reply(call: Call, found: BudgetSnapshot) -> Reply:
-    if not found.standings:  # it was removed while it was priced
+    if not found.standings:  # The budget was deleted while its spending was computed.
         raise NotFound(budget_not_found_message(_key(call)))
     return Reply(as_json(_budget_object(found, found.standings[0])))
 

@@ -1,4 +1,4 @@
-"""The leader prices what budgets have spent, and commits what has changed about them; else nothing enters the log."""
+"""Evaluates budgets on the leader. Only changes in their status are written to the Raft log."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 log: Final = logging.getLogger(__name__)
 
 VERDICTS_PER_COMMAND: Final = 200
-"""Of one command: about a millisecond of `apply`."""
+"""The most verdicts in one command. Applying them takes about a millisecond."""
 _LOG_MESSAGES: Final = {
     "free": "a budget is free again",
     "warned": "a budget is near its end",
@@ -31,7 +31,7 @@ _LOG_MESSAGES: Final = {
 
 
 async def evaluate_budgets(leader: Coordinator, keys: Sequence[BudgetKey]) -> None:
-    """Of these budgets. Raises what a proposal does."""
+    """Compute the spending of these budgets and commit any changes. Raises the proposal's errors."""
     state, now = leader.state, leader.cluster_clock.now()
     as_of, prices = state.now, price_list_of(state)
     before = {key: state.budgets.get(key) for key in keys}
@@ -47,7 +47,7 @@ async def evaluate_budgets(leader: Coordinator, keys: Sequence[BudgetKey]) -> No
                 verdicts.append(verdict)
     for first in range(0, len(verdicts), VERDICTS_PER_COMMAND):
         if leader.state is not state or price_list_of(state).revision != prices.revision:
-            return  # the next look has the present ones
+            return  # The next check uses the current state and prices.
         batch = verdicts[first : first + VERDICTS_PER_COMMAND]
         with acting_as(None):
             applied = set(await leader.propose(RecordBudgetVerdicts(as_of, batch), size=500 * len(batch)))
@@ -59,7 +59,7 @@ async def evaluate_budgets(leader: Coordinator, keys: Sequence[BudgetKey]) -> No
 def evaluate_budget(
     key: BudgetKey, budget: Budget, spent: int, currency: str, until: float, now: float
 ) -> BudgetVerdict | None:
-    """None: it would change nothing."""
+    """Return the verdict for a budget, or None if it would change nothing."""
     status, threshold = status_of(budget.terms, spent)
     if status == "free":
         return None if budget.status_at(now) == "free" else BudgetVerdict(key, budget.revision, status, until)

@@ -1,4 +1,4 @@
-"""Of budgets; `watching.py` counts them. No label names a tenant: `cost budgets` does."""
+"""Budget metrics, with values from `monitor.py`. They have no tenant label. Use `cost budgets` to see tenants."""
 
 from __future__ import annotations
 

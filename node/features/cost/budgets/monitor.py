@@ -1,4 +1,7 @@
-"""What the leader does about budgets. It remembers nothing: the next one finds the same in the state."""
+"""Evaluates budgets, sends their notifications and releases executions, on the leader.
+
+The monitor has no state of its own, so a new leader continues from the replicated state.
+"""
 
 from __future__ import annotations
 
@@ -27,12 +30,12 @@ from node.features.cost.pricing import currency_of
 
 CHECK_EVERY_S: Final = 10.0
 RELEASES_PER_COMMAND: Final = 250
-"""Executions of one command: a few milliseconds of `apply`."""
-_CONCURRENT_NOTIFICATIONS: Final = 20  # their commands share entries of the log
+"""The most executions that one command releases. Applying it takes a few milliseconds."""
+_CONCURRENT_NOTIFICATIONS: Final = 20  # Their commands are batched into shared log entries.
 
 
 class BudgetMonitor:
-    """Of a node that may lead."""
+    """Monitors budgets whenever this node is the leader."""
 
     def __init__(self, coordinator: Coordinator, start: ExecutionStarter) -> None:
         self._leader = coordinator
@@ -47,13 +50,16 @@ class BudgetMonitor:
         self._release_requested.set()
 
     async def run(self) -> None:
-        """Until cancelled. Letting go of many takes a while, and a budget may be used up again meanwhile."""
+        """Check budgets until cancelled.
+
+        Releases run in a separate task, because many of them take a while and a budget may be used up again meanwhile.
+        """
         async with asyncio.TaskGroup() as group:
             group.create_task(self._release_loop(), name="cost.held")
             while True:
                 await until_beat(CHECK_EVERY_S, unless=self._check_requested)
                 self._check_requested.clear()
-                with suppress(ThaiyyalError):  # the next look, or the next leader, does it
+                with suppress(ThaiyyalError):  # The next check or the next leader retries.
                     await self.check()
                 if self._leader.is_leading and self._leader.state.budgets.waiting:
                     self._release_requested.set()
@@ -64,10 +70,10 @@ class BudgetMonitor:
             self._release_requested.clear()
             with suppress(ThaiyyalError):
                 while self._leader.is_leading and await release_unblocked(self._leader):
-                    pass  # others may have come behind them
+                    pass  # More executions may have queued in the meantime.
 
     async def check(self) -> None:
-        """Raises what a proposal does."""
+        """Evaluate all budgets and send pending notifications. Raises the proposal's errors."""
         leader = self._leader
         if not leader.is_leading or not leader.state.budgets:
             return
@@ -83,7 +89,7 @@ class BudgetMonitor:
             )
 
     async def _notify(self, key: BudgetKey, budget: Budget, notice: BudgetNotice) -> None:
-        """What fails is tried again with the next look, under the same idempotency key."""
+        """Start a budget's `notify` workflow. The next check retries a failure with the same idempotency key."""
         by = Caller(f"budget:{budget_id(key)}", key[0], "", "budget")
         inputs = build_notice_inputs(key, notice, budget.until)
         request = notification_request(budget.terms.notify or "", inputs, f"budget/{notice.id}", by)
@@ -95,7 +101,7 @@ class BudgetMonitor:
                 await self._leader.propose(RecordBudgetNotification(key, notice.id, execution_id, problem))
 
     def metric_values(self) -> dict[str, Any]:
-        """For the metrics."""
+        """Return the budget metrics, which only the leader reports."""
         state, now = self._leader.state, self._leader.cluster_clock.now()
         if not self._leader.is_leading:
             return {}
@@ -113,8 +119,10 @@ class BudgetMonitor:
 
 
 async def release_unblocked(leader: Coordinator) -> bool:
-    """Of what is held and need not be: the urgent first, and among equals the oldest. Whether all of it has gone, and
-    that was something. Raises what a proposal does."""
+    """Release the waiting executions that no budget blocks any more, highest priority first and then oldest.
+
+    Return True if there were some and all were released. Raises the proposal's errors.
+    """
     lines = []
     async for line, held in scan_in_chunks(leader.state.budgets.waiting.items()):
         if not leader.state.budgets.blocking(line, leader.cluster_clock.now()):

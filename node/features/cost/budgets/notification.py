@@ -1,4 +1,4 @@
-"""What the workflow gets that is started when a budget reaches a threshold."""
+"""Builds the inputs of the workflow that is started when a budget reaches a threshold."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _ACTION_TEXTS: Final = {
 
 
 def build_notice_inputs(key: BudgetKey, notice: BudgetNotice, until: float) -> dict[str, Any]:
-    """Of nothing but the notice: every leader that starts it has to give the same."""
+    """Return the inputs for a notification. They depend only on the notice, so every leader sends the same."""
     (tenant, workflow, period), terms, id = key, notice.terms, budget_id(key)
     end = datetime.fromtimestamp(int(until), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     spent = Decimal(notice.spent)
@@ -36,5 +36,5 @@ def build_notice_inputs(key: BudgetKey, notice: BudgetNotice, until: float) -> d
 
 
 def sample_notice_inputs(key: BudgetKey, terms: BudgetTerms) -> dict[str, Any]:
-    """Inputs as they may come, to see whether a workflow takes them."""
+    """Return example inputs, used to check that a workflow accepts them."""
     return build_notice_inputs(key, BudgetNotice("", "used_up", 0, 0.0, terms.amount, "EUR", terms), 0.0)

@@ -1,4 +1,4 @@
-"""What the leader is asked about budgets. An admin of the cluster sets them, as quotas; a tenant sees its own."""
+"""Leader queries and mutations for budgets. Like quotas, they are set by cluster admins. Tenants see their own."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _METHOD: Final = "engine.budgets"
 
 
 class BudgetSummary(Struct, array_like=True, frozen=True):
-    """`held`: executions that wait, and that this budget stops."""
+    """A budget with its spending and forecast. `held` counts the waiting executions that it blocks."""
 
     key: BudgetKey
     budget: Budget
@@ -52,7 +52,7 @@ class BudgetSummary(Struct, array_like=True, frozen=True):
 
 
 class BudgetSnapshot(Struct, array_like=True, frozen=True):
-    """At the cluster time `now`. `currency` "": there is no price list."""
+    """Budget summaries at the cluster time `now`. `currency` is "" if there is no price list."""
 
     standings: list[BudgetSummary]
     currency: str
@@ -60,7 +60,7 @@ class BudgetSnapshot(Struct, array_like=True, frozen=True):
 
 
 class GetBudget(Query[BudgetSnapshot], frozen=True, tag=1):
-    """Raises NotFound."""
+    """Gets one budget. Raises NotFound."""
 
     method = _METHOD
     asked_by = "any node"
@@ -73,7 +73,7 @@ class GetBudget(Query[BudgetSnapshot], frozen=True, tag=1):
 
 
 class ListBudgets(Query[BudgetSnapshot], frozen=True, tag=2):
-    """By tenant, workflow and period. `tenant` None: of all."""
+    """Lists budgets by tenant, workflow and period. If `tenant` is None, all tenants are included."""
 
     method = _METHOD
     asked_by = "any node"
@@ -83,7 +83,7 @@ class ListBudgets(Query[BudgetSnapshot], frozen=True, tag=2):
 
     async def execute(self, leader: Coordinator) -> BudgetSnapshot:
         rows, keys = leader.state.budgets, []
-        leader.authorizer.visibility_filter()  # raises for a login that is too old
+        leader.authorizer.visibility_filter()  # Raises if the login is too old.
         async for key in scan_in_chunks(sorted(rows) if self.tenant is None else rows.of_tenant(self.tenant)):
             if key > self.after and _is_visible(leader, key):
                 keys.append(key)
@@ -93,7 +93,7 @@ class ListBudgets(Query[BudgetSnapshot], frozen=True, tag=2):
 
 
 class PutBudgetMutation(Mutation[BudgetSnapshot], frozen=True, tag=385):
-    """Change the fields of its terms that are `named`. Raises NotFound, RequestInvalid, Conflict, Overloaded."""
+    """Creates a budget, or updates the fields in `named`. Raises NotFound, RequestInvalid, Conflict or Overloaded."""
 
     asked_by = "any node"
     key: BudgetKey
@@ -121,14 +121,14 @@ class PutBudgetMutation(Mutation[BudgetSnapshot], frozen=True, tag=385):
             and leader.deferred_starts.takes_over(self.key[0], known.changed_by, by)
         )
         await leader.propose(state.PutBudget(self.key, terms, known.revision if known else 0, by, takes_over))
-        with suppress(ThaiyyalError):  # it is set all the same, and the next look judges it
+        with suppress(ThaiyyalError):  # The budget is already saved, and the next check evaluates it.
             await evaluate_budgets(leader, [self.key])
         _wake(leader)
         return await _snapshot(leader, [self.key])
 
 
 class DeleteBudgetMutation(Mutation[None], frozen=True, tag=386):
-    """Raises NotFound."""
+    """Deletes a budget. Raises NotFound."""
 
     asked_by = "any node"
     key: BudgetKey
@@ -145,11 +145,13 @@ def _wake(leader: Coordinator) -> None:
 
 
 def _is_visible(leader: Coordinator, key: BudgetKey) -> bool:
-    """That of a whole tenant tells what all of its workflows cost: it is there for whoever sees all of them."""
+    """Return whether the caller may see a budget.
+
+    A tenant-wide budget reveals the cost of all the tenant's workflows, so the caller must be able to read all of them.
+    """
     caller, (tenant, workflow, _), rights = current_caller(), key, leader.authorizer
-    if caller is None or permits(
-        caller, Permission.CLUSTER_ADMIN
-    ):  # no tenant's rule hides it from who sets it
+    # Tenant policies cannot hide a budget from the admins who set it.
+    if caller is None or permits(caller, Permission.CLUSTER_ADMIN):
         return True
     if caller.tenant != tenant and not caller.everywhere:
         return False

@@ -1,4 +1,4 @@
-"""What goes on spending when a budget is used up, and until when."""
+"""Finds the running executions that keep spending after a budget is used up, and estimates when they end."""
 
 from __future__ import annotations
 
@@ -18,12 +18,14 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 etas_per_response_max: Final = 30
-"""Executions whose ends are worked out for one answer about budgets; a budget with more tells only their number."""
+"""The most execution ETAs computed for one response. A budget that exceeds this reports only a count."""
 
 
 class BudgetRunningExecutions(Struct, array_like=True, frozen=True):
-    """`expected_end`: of the one that is expected to end last; None unless each has one, and the caller may read
-    each."""
+    """The number of running executions that are charged to a budget.
+
+    `expected_end` is the latest ETA. It is None unless every execution has one and the caller may read them all.
+    """
 
     executions: int
     expected_end: tuple[float, float] | None
@@ -32,7 +34,7 @@ class BudgetRunningExecutions(Struct, array_like=True, frozen=True):
 async def find_running_executions(
     leader: Coordinator, keys: Collection[BudgetKey]
 ) -> dict[BudgetKey, BudgetRunningExecutions]:
-    """Of those that have any; for a caller who sees these budgets."""
+    """Return the running executions of each budget that has any. The caller must be allowed to see the budgets."""
     charged: dict[tuple[str, str], list[Execution]] = {key[:2]: [] for key in keys}
     async for x in scan_in_chunks(leader.state.executions.values()):
         if x.gate != Gate.BUDGET:
@@ -55,7 +57,7 @@ async def _last_end(leader: Coordinator, executions: list[Execution]) -> tuple[f
     ):
         return None
     ends = []
-    for x in executions:  # all of them, so that the times of all are fetched
+    for x in executions:  # Do not stop early, so that timings are fetched for all of them.
         if leader.state.executions.get(x.id) is x:
             ends.append(leader.expected_end(x))
             await asyncio.sleep(0)

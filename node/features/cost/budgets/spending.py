@@ -1,6 +1,7 @@
-"""What budgets have spent, and when they will be used up. It changes nothing.
+"""Computes and forecasts the spending of budgets, without changing any state.
 
-A budget is charged the lines of its tenant or workflow, lost attempts and meters among them; idle nodes are nobody's.
+A budget is charged for the bill lines of its tenant or workflow, including lost attempts and meters. Idle cost is not
+charged to any budget.
 """
 
 from __future__ import annotations
@@ -19,19 +20,22 @@ from node.features.cost.money import BILLIONTHS_PER_UNIT
 from node.features.cost.pricing import compute_bill_in_chunks
 
 FORECAST_DAYS: Final = 7
-"""Before today, whose pace a month is taken to keep: each day of the week once."""
+"""The number of past days that a monthly forecast is based on. This includes each weekday once."""
 FORECAST_DAYS_MIN: Final = 2
-"""Days before today on which something was spent; of fewer a month has no forecast."""
+"""The fewest past days with spending that a monthly forecast needs."""
 FORECAST_S_MIN: Final = 3 * 3600.0
-"""The same for a day: so much of it has to be over."""
+"""How much of the day must have passed before a daily forecast is made."""
 
 SpendingByDay = Mapping[int, int]
 """Billionths by day."""
 
 
 class BudgetForecast(Struct, array_like=True, frozen=True):
-    """If it goes on as it has from `since` on. Amounts are billionths, as texts: they may have more than 64 bits.
-    `used_up_at` 0: not within the period, or it is already."""
+    """A projection at the average spending rate since `since`.
+
+    Amounts are billionths, stored as strings because they can exceed 64 bits. `used_up_at` is 0 if the budget will last
+    the period or is already used up.
+    """
 
     since: float
     per_day: str
@@ -40,7 +44,7 @@ class BudgetForecast(Struct, array_like=True, frozen=True):
 
 
 def period_days(period: str, now: float) -> range:
-    """Of the period that this moment is in."""
+    """Return the days of the period (`day` or `month`) that contains `now`."""
     today = int(now // DAY_S)
     return range(today, today + 1) if period == "day" else month_containing(today)
 
@@ -48,7 +52,10 @@ def period_days(period: str, now: float) -> range:
 async def compute_spending(
     state: State, now: float, keys: Collection[BudgetKey], *, for_forecast: bool = False
 ) -> dict[tuple[str, str], dict[int, int]]:
-    """By tenant and workflow of these budgets; others run meanwhile. `with_pace`: also the days of a forecast."""
+    """Return the daily spending of these budgets, by (tenant, workflow). Yields to other tasks as it works.
+
+    `for_forecast` adds the earlier days that a forecast needs.
+    """
     found: dict[tuple[str, str], dict[int, int]] = {key[:2]: {} for key in keys}
     first = today = int(now // DAY_S)
     if any(key[2] == "month" for key in keys):
@@ -62,17 +69,17 @@ async def compute_spending(
 
 
 def spent_in(period: range, by_day: SpendingByDay) -> int:
-    """Billionths."""
+    """Return the total spending in a period, in billionths."""
     return sum([amount for day, amount in by_day.items() if day in period])
 
 
 def billionths_of(amount: str) -> int:
-    """Of a decimal text."""
+    """Convert a decimal string to billionths."""
     return int(Decimal(amount) * BILLIONTHS_PER_UNIT)
 
 
 def status_of(terms: BudgetTerms, spent: int) -> tuple[Status, int]:
-    """With the threshold that it has reached."""
+    """Return a budget's status and the threshold that it has reached."""
     amount = billionths_of(terms.amount)
     if spent >= amount:
         return "used_up", amount
@@ -82,8 +89,11 @@ def status_of(terms: BudgetTerms, spent: int) -> tuple[Status, int]:
 
 
 def forecast_of(period: str, terms: BudgetTerms, by_day: SpendingByDay, now: float) -> BudgetForecast | None:
-    """A month goes on as today and the seven days before it have, from the first on which something was spent; a day
-    goes on as it has begun. None: there is too little to go by."""
+    """Forecast a budget's spending, or return None if there is too little data.
+
+    A monthly forecast uses today and the previous seven days, from the first day with spending. A daily forecast uses
+    today so far.
+    """
     today, days = int(now // DAY_S), period_days(period, now)
     first = today if period == "day" else today - FORECAST_DAYS
     used = [day for day in range(first, today + 1) if by_day.get(day)]

@@ -1,4 +1,4 @@
-"""What changes budgets. None of these counts money: a verdict brings what the leader has found."""
+"""The commands that change budgets. They compute no costs: the leader sends its results as verdicts."""
 
 from __future__ import annotations
 
@@ -32,11 +32,14 @@ __all__ = [
 ]
 
 budgets_max: Final = 10_000
-"""Of the cluster; then they are refused. It decides inside `apply`: another number is another rule."""
+"""The most budgets in the cluster. Further ones are rejected.
+
+The limit is checked in `apply`, so changing it changes the rules of the state machine.
+"""
 
 
 class PutBudget(Command, frozen=True, tag=385):
-    """Set a budget that had this `revision`; 0: there was none. Its status stays until the next verdict."""
+    """Sets a budget if it is still at `revision` (0 for a new one). Its status is unchanged until the next verdict."""
 
     feature_level = COST_LEVEL
     key: BudgetKey
@@ -80,7 +83,7 @@ class PutBudget(Command, frozen=True, tag=385):
 
 
 class DeleteBudget(Command, frozen=True, tag=386):
-    """Forget it. What it holds is let go by `LetGoHeld`."""
+    """Deletes a budget. `ReleaseBlockedExecutions` later releases the executions that it blocked."""
 
     feature_level = COST_LEVEL
     key: BudgetKey
@@ -94,7 +97,7 @@ class DeleteBudget(Command, frozen=True, tag=386):
 
 
 class BudgetVerdict(Struct, array_like=True, frozen=True):
-    """How a budget of this `revision` stands in the period that ends at `until`. `notice`: of a status but `free`."""
+    """A budget's status at `revision`, for the period that ends at `until`. `notice` is set unless it is `free`."""
 
     key: BudgetKey
     revision: int
@@ -104,7 +107,10 @@ class BudgetVerdict(Struct, array_like=True, frozen=True):
 
 
 def apply_verdict(budget: Budget, verdict: BudgetVerdict) -> Budget:
-    """With the verdict. A threshold is told once in a period: after it, only a higher one is."""
+    """Return the budget with the verdict applied.
+
+    Each threshold causes one notification per period. After that, only a higher threshold causes another.
+    """
     notices, new = budget.notices if budget.until == verdict.until else (), verdict.notice
     if new is not None and not any(
         old.what == new.what and old.threshold >= new.threshold for old in notices
@@ -114,8 +120,10 @@ def apply_verdict(budget: Budget, verdict: BudgetVerdict) -> Budget:
 
 
 class RecordBudgetVerdicts(InternalCommand, frozen=True, tag=387):
-    """What the leader has found in the state of the time `as_of`. Answers the keys of the verdicts that count: not
-    those about other terms or a period that is over, nor one that is older than the last."""
+    """Records the leader's verdicts for the state at time `as_of`, and returns the keys of those applied.
+
+    A verdict is ignored if the terms have changed, its period is over, or it is older than the last verdict.
+    """
 
     feature_level = COST_LEVEL
     as_of: float
@@ -134,7 +142,10 @@ class RecordBudgetVerdicts(InternalCommand, frozen=True, tag=387):
 
 
 class RecordBudgetNotification(InternalCommand, frozen=True, tag=388):
-    """What has become of the start for the notice with this `id`: an execution, which stays, or a problem."""
+    """Records the outcome of starting the `notify` workflow for the notice `id`.
+
+    The outcome is an error, or an execution ID, which is never overwritten.
+    """
 
     feature_level = COST_LEVEL
     key: BudgetKey
@@ -155,7 +166,7 @@ class RecordBudgetNotification(InternalCommand, frozen=True, tag=388):
 
 
 class ReleaseBlockedExecutions(InternalCommand, frozen=True, tag=389):
-    """These executions go on, in this order, unless something still holds them. Answers how many did."""
+    """Releases these executions in order, unless they are still blocked. Returns the number released."""
 
     feature_level = COST_LEVEL
     ids: list[str]
@@ -172,5 +183,5 @@ class ReleaseBlockedExecutions(InternalCommand, frozen=True, tag=389):
 
 
 def budget_not_found_message(key: BudgetKey) -> str:
-    """What is said of one that is not there, or hidden."""
+    """Return the error message for a budget that is missing or hidden."""
     return f"there is no budget {budget_id(key)}; `thaiyyal-node cost budgets` lists them"

@@ -1,1 +1,1 @@
-"""The price list: what an hour of a node costs, and a unit of a meter."""
+"""The price list for node hours and meter units. Start with `parser.py`, which defines its format."""

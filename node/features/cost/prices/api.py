@@ -1,4 +1,4 @@
-"""/v1/cost/prices."""
+"""Routes for /v1/cost/prices."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ __all__ = ["get_prices", "set_prices"]
 
 @Route("GET /v1/cost/prices", "getPrices", Permission.CLUSTER, {200: "PriceList"}, problems=(400, 409, 503))
 async def get_prices(call: Call) -> AnyReply:
-    """What an hour of a node costs, and a unit of a meter."""
+    """Get the prices of node hours and meter units."""
     call.query()
     call.check_level(COST_LEVEL, "prices")
     return _reply(await call.call_leader(GetPrices()))
@@ -49,7 +49,7 @@ async def _before(call: Call) -> object:
     before=_before,
 )
 async def set_prices(call: Call) -> AnyReply:
-    """Replace the price list. Cost is worked out when it is asked for, so this holds for the past as well."""
+    """Replace the price list. Costs are computed on request, so the new prices also apply to the past."""
     call.query()
     prices = parse_prices(await call.read(PricesBody))
     call.check_level(COST_LEVEL, "prices")

@@ -1,4 +1,4 @@
-"""A price list as people write it: checked and made into `Prices`, and written in the same form again."""
+"""Validates a user's price list, converts it to `Prices`, and converts it back to JSON."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from node.features.cost.calendar_days import day_text, parse_day
 from node.language.policies.resources import CPU, MEMORY, NAME, RESERVED_NAMES, names_max
 
 price_rows_max: Final = 1000
-"""Of nodes and of meters together."""
+"""The most node and meter rows, counted together."""
 price_max: Final = 1_000_000
 prices_bytes_max: Final = 512 * 1024
-"""The list is one entry of the log, and one row."""
+"""The size limit of the list, which is stored as one log entry and one row."""
 labels_max: Final = 16
 per_max: Final = 10**15
 DEFAULT_SHARES: Final = {CPU: "0.5", MEMORY: "0.5"}
@@ -29,8 +29,11 @@ Text = Annotated[str, Meta(max_length=200)]
 
 
 class NodePriceBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """What an hour of a node costs that has all of these `labels`. `parts`: the shares of `cpu`, `memory` and countable
-    names in it, which add up to 1; half and half without. `valid_from`: a day of UTC."""
+    """The hourly price of a node that has all of these `labels`.
+
+    `parts` splits the price between `cpu`, `memory` and countable resources. The shares must add up to 1, and default
+    to half CPU and half memory. `valid_from` is a UTC date.
+    """
 
     per_hour: Text
     labels: Annotated[dict[Text, Text], Meta(max_length=labels_max)] = {}
@@ -39,7 +42,7 @@ class NodePriceBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class MeterPriceBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """What `per` units of a meter cost."""
+    """The price of `per` units of a meter."""
 
     name: Text
     price: Text
@@ -48,7 +51,9 @@ class MeterPriceBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PricesBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/cost/prices`: the whole list. Amounts and shares are decimal texts, such as "0.12"."""
+    """The request body of `PUT /v1/cost/prices`: the whole list. Amounts and shares are decimal strings, such as
+    "0.12".
+    """
 
     currency: Text
     nodes: Annotated[list[NodePriceBody], Meta(max_length=price_rows_max)] = []
@@ -56,7 +61,7 @@ class PricesBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def parse_prices(body: PricesBody) -> Prices:
-    """Raises RequestInvalid, with the place of each problem."""
+    """Validate and convert a price list. Raises RequestInvalid with the path of each problem."""
     parser = _PriceParser()
     currency = body.currency.strip().upper()
     if not re.fullmatch("[A-Z]{3}", currency):
@@ -80,7 +85,7 @@ def parse_prices(body: PricesBody) -> Prices:
 
 
 def prices_object(prices: Prices) -> dict[str, Any]:
-    """As the JSON of a `PricesBody`."""
+    """Return the prices in the JSON format of `PricesBody`."""
     return {
         "currency": prices.currency or None,
         "nodes": [
@@ -104,13 +109,12 @@ def _format_valid_from(row: NodePrice | MeterPrice) -> str | None:
 
 
 class _PriceParser:
-    """Goes on after a problem, so that one answer names all."""
+    """Parses price rows and collects all problems, so that one response can report them together."""
 
     def __init__(self) -> None:
         self.problems: list[Problem] = []
-        self._row_paths: dict[
-            tuple[object, int], str
-        ] = {}  # (labels or name, day) -> the row that has said so
+        # Maps (labels or name, start day) to the first row that has them.
+        self._row_paths: dict[tuple[object, int], str] = {}
 
     def add_problem(self, path: str, message: str) -> None:
         self.problems.append(Problem(path=path, message=message))

@@ -1,4 +1,4 @@
-"""What the leader is asked about the price list."""
+"""The leader query and mutation for the price list."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ __all__ = ["GetPrices", "SetPricesMutation"]
 
 
 class PricesView(Struct, frozen=True, array_like=True):
-    """`unpriced`: the ids of the members that are up, and for which it has no price today."""
+    """The stored price list. `unpriced` has the IDs of the members that are up and have no price today."""
 
     kept: PriceList
     unpriced: list[str]
-    unoffered: list[str]  # parts of a price that such a member has nothing of
+    unoffered: list[str]  # Price components that a running member does not offer.
 
 
 class GetPrices(Query[PricesView], frozen=True, tag=1):
-    """An empty list where none was set."""
+    """Gets the price list, which is empty if none was set."""
 
     method = "engine.prices"
     asked_by = "any node"
@@ -39,7 +39,7 @@ class GetPrices(Query[PricesView], frozen=True, tag=1):
 
 
 class SetPricesMutation(Mutation[PricesView], frozen=True, tag=381):
-    """The whole list, as `read_prices` has made it."""
+    """Replaces the whole price list with the result of `parse_prices`."""
 
     asked_by = "any node"
     is_remembered = False

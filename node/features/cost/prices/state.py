@@ -1,4 +1,4 @@
-"""How the price list (node/coordinator/state/prices.py) is set."""
+"""The command that sets the price list (node/coordinator/state/cost/prices.py)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ __all__ = ["PRICES", "SetPrices"]
 
 
 class SetPrices(Command, frozen=True, tag=381):
-    """Replace the list. The same again changes nothing."""
+    """Replaces the price list. Repeating the command changes nothing."""
 
     feature_level = COST_LEVEL
     prices: Prices

@@ -1,1 +1,1 @@
-"""What was spent, summed up for people and written out as FOCUS."""
+"""Cost reports and the FOCUS export. Start with `api.py`."""

@@ -1,4 +1,4 @@
-"""The lines of a bill, summed for people. Whatever they are summed by, the sums add up to the same total."""
+"""Aggregates bill lines into a report. Every grouping adds up to the same total."""
 
 from __future__ import annotations
 
@@ -21,23 +21,23 @@ _CHUNK_SIZE: Final = 1000
 _WEIGHT_SCALE: Final = 1_000_000
 
 _Owner = tuple[str | None, str | None]
-"""(tenant, workflow), as far as they are told apart."""
+"""A (tenant, workflow) pair. A value is None if the report is not grouped by it."""
 
 
 class CostReportLine(Struct, array_like=True, gc=False):
-    """A line of a report. None: it is not summed by that."""
+    """One line of a report. Fields that the report is not grouped by are None."""
 
     what: CostLineKind
     billionths: int
     day: int | None = None
     tenant: str | None = None
     workflow: str | None = None
-    name: str | None = None  # the tag's value, the step or the execution
-    count: int | None = None  # of the rest: how many lines it stands for
+    name: str | None = None  # The tag value, step or execution.
+    count: int | None = None  # The number of lines that a `rest` line combines.
 
 
 class CostTotals(Struct, array_like=True):
-    """In billionths. The last three are parts of the first, and none of another."""
+    """A report's totals in billionths. `idle`, `lost` and `meters` are disjoint parts of `whole`."""
 
     whole: int = 0
     idle: int = 0
@@ -46,7 +46,7 @@ class CostTotals(Struct, array_like=True):
 
 
 class CostAggregator:
-    """Of one report. It gets the lines portion by portion."""
+    """Accumulates the bill lines of one report, chunk by chunk."""
 
     def __init__(self, by: CostGrouping) -> None:
         self._by = by
@@ -55,12 +55,11 @@ class CostAggregator:
         self.unpriced_meters: dict[str, float] = {}
         self._idle: Counter[int | None] = Counter()
         self._used: dict[tuple[int | None, str | None, str | None], int] = {}
-        self.charges: dict[
-            tuple[int, str, str, str | None, str], WorkflowCharge
-        ] = {}  # in its place, for the tables
+        # Replaces `_used` for groupings that need the analytics tables.
+        self.charges: dict[tuple[int, str, str, str | None, str], WorkflowCharge] = {}
 
     def add(self, lines: Iterable[BillLine]) -> None:
-        """Some more."""
+        """Add a chunk of bill lines."""
         totals, by = self.totals, self._by
         by_day, by_workflow = by.startswith("day"), by.endswith("workflow")
         for line in lines:
@@ -94,11 +93,15 @@ class CostAggregator:
         if known is None:
             known = self.charges[key] = WorkflowCharge(*key, 0.0, 0.0)
         known.billionths += line.billionths
-        if line.counted != SLOTS or line.what == CPU or line.is_meter:  # slots are in the lines of two parts
+        # Slots appear in both the CPU and memory lines. Count them once.
+        if line.counted != SLOTS or line.what == CPU or line.is_meter:
             known.quantity += line.quantity
 
     def sums(self, limit: int) -> Iterator[list[CostReportLine]]:
-        """In portions, some of them empty: the `limit` dearest over all days, the rest, and idle."""
+        """Yield the `limit` most expensive groups over all days, then the rest, then idle cost.
+
+        The lines come in chunks, some of which are empty.
+        """
         keys = list(self._used)
         totals_by_owner: dict[_Owner, int] = {}
         for start in range(0, len(keys), _CHUNK_SIZE):
@@ -130,7 +133,7 @@ class CostAggregator:
 
 
 def allocate_cost(billionths: int, shares: CostAllocation, *, by_tag: bool) -> list[CostReportLine]:
-    """So much, to the last digit, in the proportions that the tables have given."""
+    """Split an amount exactly, in the proportions that the analytics tables returned."""
     sums = [
         CostReportLine("used", 0, name=each.name)
         if by_tag

@@ -1,4 +1,4 @@
-"""Amounts are split among tags, steps or executions by the quantities that the table `steps` has of them."""
+"""The analytics query that allocates costs to tags, steps or executions by their usage in the `steps` table."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ _DAY_S: Final = 86_400
 
 
 class WorkflowCharge(Struct, array_like=True, gc=False):
-    """What a workflow pays on one day for one quantity."""
+    """A workflow's cost for one resource or meter on one day."""
 
     day: int
     tenant: str
     workflow: str
-    kind: str | None  # of node; None: `counted` is a meter
+    kind: str | None  # The node class, or None if `counted` is a meter.
     counted: str
     quantity: float
     billionths: float
 
 
 class CostShare(Struct, array_like=True, frozen=True):
-    """Of a tag's value, which has no tenant and workflow; of a step, or of an execution."""
+    """The cost of one step, execution or tag value. A tag value has no tenant or workflow."""
 
     tenant: str
     workflow: str
@@ -34,13 +34,16 @@ class CostShare(Struct, array_like=True, frozen=True):
 
 
 class CostAllocation(Struct, frozen=True):
-    """`found`: the largest. All amounts are only as exact as floats are, and serve as weights."""
+    """The result of an allocation. `found` has the largest shares.
+
+    The amounts are inexact floats, and are only used as weights.
+    """
 
     found: list[CostShare]
-    others: int  # how many more there are
-    rest: float  # of those
+    others: int  # The number of shares that are not listed.
+    rest: float  # The total of the unlisted shares.
     untagged: float
-    lacking: float  # of the charges' quantities that the tables do not have; exactly 0 where they have all
+    lacking: float  # The cost of usage that is missing from the tables. Exactly 0 if none is.
 
 
 _NAMES: Final = {
@@ -102,8 +105,10 @@ UNION ALL SELECT 'rest', '', '', '', sum(amount), count(*)
 
 
 class SplitCharges(AnalyticsQuery[CostAllocation], frozen=True):
-    """`by`: `step`, `execution`, or `tag` with its name. `charges`: a JSON array of `Charge`s, none of a quantity
-    of 0 or of a day before `since`."""
+    """Allocates charges by `step`, by `execution`, or by the values of a `tag`.
+
+    `charges` is a JSON array of `WorkflowCharge`. No charge may have a quantity of 0 or a day before `since`.
+    """
 
     charges: str
     since: int
@@ -112,11 +117,10 @@ class SplitCharges(AnalyticsQuery[CostAllocation], frozen=True):
     limit: int
 
     def period(self) -> tuple[float, float]:
-        """An execution may end long after its attempts."""
+        """Return a period with no end, because an execution may end long after its attempts."""
         return self.since * float(_DAY_S), math.inf
 
     def answer(self, tables: AnalyticsTables) -> CostAllocation:
-        """See Inquiry."""
         is_tag = self.by == "tag"
         joined = "steps JOIN executions ON id = execution_id AND executions.tenant = steps.tenant"
         sql = _SQL.format(

@@ -1,4 +1,4 @@
-"""/v1/cost and /v1/cost/export."""
+"""Routes for /v1/cost and /v1/cost/export."""
 
 from __future__ import annotations
 
@@ -82,9 +82,10 @@ _SCOPE: Final = (
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_cost(call: Call) -> AnyReply:
-    """What steps have occupied and metered, times its price; the total is the same whatever it is summed by.
+    """Get the cost of the resources and meters that steps used. The total is the same for every grouping.
 
-    A caller of one tenant sees that tenant's lines. With a role for all: those of all tenants, and idle.
+    A caller with a role in one tenant sees only that tenant. A role for all tenants shows every tenant and the idle
+    cost.
     """
     values = call.query()
     (by, tag), scope, limit = (
@@ -141,9 +142,9 @@ _FORMAT_ABOUT: Final = (
     is_audited=True,
 )
 async def export_cost(call: Call) -> AnyReply:
-    """The bill as CSV by FOCUS 1.0: a row for each day, workflow and thing that is paid for.
+    """Export the bill as FOCUS 1.0 CSV, with one row for each day, workflow and billed item.
 
-    It has the lines that `GET /v1/cost` sums for the same caller.
+    The file has the lines that `GET /v1/cost` aggregates for the same caller.
     """
     values = call.query()
     if (form := values.get("format", "focus")) not in focus.COLUMNS:
@@ -156,7 +157,7 @@ async def export_cost(call: Call) -> AnyReply:
     if period.since < period.kept_since:
         text = f"the period begins on {day_text(period.since)}, and days before {day_text(period.kept_since)}"
         raise Conflict(f"{text} are not kept, so the bill would lack them; ask for the days since then")
-    days = []  # all of them before the first byte: a file that has begun cannot be refused
+    days = []  # Fetch all days first, because an error cannot be returned once the file has started.
     for day in range(period.since, min(period.until, int(period.as_of // DAY_S)) + 1):
         currency, arrays = await call.call_leader(GetCostLines(replace(scope, since=day, until=day)))
         if currency != period.currency:
@@ -188,7 +189,7 @@ async def _stream_csv(
 
 
 def _parse_grouping(values: QueryParameters) -> tuple[CostGrouping, str]:
-    """With the name of the tag."""
+    """Return the grouping, and the tag name if it is by tag."""
     text = values.get("by", "workflow")
     by, colon, tag = text.partition(":")
     by = "day,workflow" if by == "workflow,day" else by
@@ -198,7 +199,7 @@ def _parse_grouping(values: QueryParameters) -> tuple[CostGrouping, str]:
 
 
 def _parse_scope(call: Call, values: QueryParameters) -> CostScope:
-    """Raises ApiError, and Forbidden."""
+    """Return the days, tenant and workflow that a request selects. Raises ApiError or Forbidden."""
     for one, other in (("month", "last"), ("month", "since"), ("month", "until"), ("last", "since")):
         if one in values and other in values:
             raise invalid_query(one, f"and `{other}` both say which days; give one of them")
@@ -233,7 +234,7 @@ def _parse_day_count(text: str) -> int:
 
 
 def _digits_for(total: int) -> int:
-    """Enough for three that say something."""
+    """Return the number of decimal places that shows at least three significant digits."""
     return max(2, min(DIGITS, DIGITS + 3 - len(str(total)))) if total else 2
 
 

@@ -1,4 +1,4 @@
-"""Lines of a bill as CSV by FOCUS 1.0, the FinOps Foundation's format for bills: one row for each.
+"""Writes bill lines as CSV rows in FOCUS 1.0, the FinOps Foundation's billing format.
 
 The format `focus-1.0` has the columns of the specification. The format `focus` has those that focus-validator 1.0.0
 expects, which come from drafts. It stays unchanged, because programs read its columns by name and by position.
@@ -53,7 +53,7 @@ _CONSTANT_VALUES: Final = {
 }
 _UNITS: Final = {CPU: "Core-Hours", MEMORY: "GiB-Hours", SLOTS: "Slot-Hours"}
 _FORMULA: Final = re.compile(r"(^|[;\t\r\n])(?=[\s\"]*[=+\-@＝＋－＠])")
-"""Where a spreadsheet would begin one: behind `;` too, at which those of half the world split a line."""
+"""Matches where a spreadsheet would start a formula. That includes after `;`, the delimiter in many locales."""
 _USER_CONTROLLED_COLUMNS: Final = (
     *("SubAccountId", "SubAccountName", "ResourceId", "ResourceName", "ChargeDescription"),
     *("SkuId", "SkuPriceId", "x_NodeClass"),
@@ -61,7 +61,7 @@ _USER_CONTROLLED_COLUMNS: Final = (
 
 
 def sort_key(line: BillLine) -> tuple[object, ...]:
-    """Of the rows of a day."""
+    """Return the key that orders the rows of one day."""
     return (
         line.is_idle,
         line.tenant,
@@ -82,7 +82,7 @@ def format_header(columns: Sequence[str]) -> bytes:
 def format_rows(
     lines: Iterable[BillLine], columns: Sequence[str], *, cluster_id: str, currency: str
 ) -> bytes:
-    """Without the header."""
+    """Return the CSV rows for bill lines, without the header."""
     text = io.StringIO()
     writer = csv.writer(text)
     constants = _CONSTANT_VALUES | {"BillingAccountId": f"cluster/{cluster_id}", "BillingCurrency": currency}
@@ -135,7 +135,7 @@ def _sku_columns(line: BillLine) -> dict[str, str]:
         description = f"{how} {line.what} of {of}" + (", by slots" if line.counted == SLOTS else "")
     return {
         "SkuId": sku,
-        "SkuPriceId": f"{sku}/{day_text(line.day)}",  # a pool's price for a unit is that of one day
+        "SkuPriceId": f"{sku}/{day_text(line.day)}",  # A pool's unit price changes from day to day.
         "ChargeDescription": description,
         "ServiceCategory": "Other" if line.is_meter else "Compute",
         "x_NodeClass": line.kind,
@@ -144,12 +144,12 @@ def _sku_columns(line: BillLine) -> dict[str, str]:
 
 
 def _cost_columns(line: BillLine) -> dict[str, str]:
-    """A unit's price times the quantity is the cost, as far as their digits go."""
+    """Return the cost and quantity columns. Unit price times quantity equals the cost, apart from rounding."""
     if line.is_meter:
         quantity, unit = line.quantity, "Units"
     else:
         quantity, unit = line.quantity / HOUR_S, _UNITS.get(line.counted, "Unit-Hours")
-    # Without a quantity it is, say, a part of the price for something that the nodes do not offer.
+    # The quantity can be 0, for example for a price component that the nodes do not offer.
     priced, priced_unit = (quantity, unit) if quantity else (1.0, "Units")
     return {
         **dict.fromkeys(
@@ -167,6 +167,6 @@ def _cost_columns(line: BillLine) -> dict[str, str]:
 
 
 def _format_decimal(number: float) -> str:
-    """With a point, by which readers know a decimal, and without an exponent."""
+    """Format a number without an exponent, and always with a point so that parsers infer a decimal type."""
     text = f"{Decimal(f'{number:.15g}'):f}"
     return text if "." in text else f"{text}.0"

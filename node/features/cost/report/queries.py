@@ -1,6 +1,6 @@
-"""What the leader is asked about what was spent. It answers in portions, and others run in between.
+"""Leader queries for cost reports. They work in chunks, and yield to other tasks in between.
 
-Answers with amounts are JSON: billionths may have more than the 64 bits of msgpack's numbers.
+Responses with amounts are JSON, because billionths can exceed the 64 bits of a msgpack integer.
 """
 
 from __future__ import annotations
@@ -29,49 +29,54 @@ if TYPE_CHECKING:
 __all__ = ["GetCost", "GetCostLines", "GetCostPeriod"]
 
 cost_lines_max: Final = 100_000
-"""Of what travels unsummed: the lines of one day of an export, and the charges that the tables split. Some 10 MB."""
+"""The most unaggregated items in a response, about 10 MB.
+
+It applies to one day's lines of an export, and to the charges that the analytics tables allocate.
+"""
 unpriced_max: Final = 100
-"""Of each sort that a report names: the largest."""
+"""The most unpriced nodes, classes or meters that a report lists. The largest nodes and meters come first."""
 _CHARGES_PER_CHUNK: Final = 1000
 _METHOD: Final = "engine.prices"
 
 
 class CostScope(Struct, array_like=True, frozen=True):
-    """Whose lines, of which days since 1970. The caller's rules narrow it further."""
+    """Selects bill lines by day (counted from 1970), tenant and workflow. The caller's policies narrow it further."""
 
-    since: int | None = None  # None: `days` before the end
-    until: int | None = None  # the last day; None: today
+    since: int | None = None  # None selects `days` days up to `until`.
+    until: int | None = None  # The last day, or None for today.
     days: int = 30
     tenant: str | None = None
     workflow: str | None = None
 
 
 class CostPeriod(Struct, array_like=True, frozen=True):
-    """The days of a scope, as the leader's clock has them."""
+    """The days of a scope, resolved with the leader's clock."""
 
     since: int
     until: int
-    kept_since: int  # rows of earlier days have been dropped
+    kept_since: int  # Rows of earlier days have been deleted.
     as_of: float
-    """The end of the minute under way. Nodes count up to it, so that reports within it have the same total."""
+    """The end of the current minute. Node time is counted up to it, so all reports in that minute have the
+    same total.
+    """
     currency: str
 
 
 class CostReport(Struct, array_like=True, frozen=True):
-    """The amounts of `sums` and of `charges` add up to the total."""
+    """A cost report. The amounts in `sums` and `charges` together add up to the total."""
 
     period: CostPeriod
     totals: CostTotals
-    has_idle: bool  # the caller may see it, and has asked for the whole cluster
+    has_idle: bool  # The caller requested the whole cluster, and may see idle cost.
     sums: list[CostReportLine]
-    charges: str  # for `SplitCharges`, unread on the way; "": there is nothing to split
-    unpriced_nodes: list[tuple[str, float]]  # labels as JSON, seconds
+    charges: str  # Passed to `SplitCharges` without decoding. "" if there is nothing to split.
+    unpriced_nodes: list[tuple[str, float]]  # (labels as JSON, seconds)
     unpriced_kinds: list[str]
     unpriced_meters: list[tuple[str, float]]
 
 
 class GetCostPeriod(Query[CostPeriod], frozen=True, tag=2):
-    """Nothing is priced for it."""
+    """Resolves the period of a scope, without computing any cost."""
 
     method = _METHOD
     asked_by = "any node"
@@ -82,7 +87,7 @@ class GetCostPeriod(Query[CostPeriod], frozen=True, tag=2):
 
 
 class GetCost(Query[str], frozen=True, tag=3):
-    """A `Report`. Raises TooLarge."""
+    """Returns a `CostReport` as JSON. Raises TooLarge."""
 
     method = _METHOD
     asked_by = "any node"
@@ -117,7 +122,7 @@ class GetCost(Query[str], frozen=True, tag=3):
 
 
 class GetCostLines(Query[tuple[str, list[str]]], frozen=True, tag=4):
-    """The currency, and arrays of `Line`s. Raises TooLarge."""
+    """Returns the currency, and JSON arrays of `BillLine`. Raises TooLarge."""
 
     method = _METHOD
     asked_by = "any node"
@@ -148,7 +153,7 @@ def _has_idle(leader: Coordinator, scope: CostScope) -> bool:
 
 
 async def _visible_chunks(leader: Coordinator, scope: CostScope, period: CostPeriod) -> AsyncIterator[Bill]:
-    """Portions with what the caller asks for and may see, and with no sum of the cluster."""
+    """Yield partial bills with only the lines that the caller requested and may see, and no cluster totals."""
     sees, has_idle = leader.authorizer.cross_tenant_visibility_filter(), _has_idle(leader, scope)
 
     def is_visible(line: BillLine) -> bool:

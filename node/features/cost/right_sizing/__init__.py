@@ -1,5 +1,5 @@
-"""What steps need of processors and memory: for `cost sizes`, and for suggestions.
+"""Recommends CPU and memory for steps. `cost sizes` and the suggestions both use it.
 
-needs.py    what the tables of analytics say of their attempts
-advice.py   from that and what a step asks for, the advice; pure
+measurement.py    measures the usage of attempts from the analytics tables; start here
+advice.py         compares that usage with a step's request, without I/O
 """

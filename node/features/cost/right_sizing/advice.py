@@ -1,4 +1,4 @@
-"""The advice for one step: the 99th percentile of what its attempts needed and 15 %, as one would write it."""
+"""Recommends a step's resources: the 99th percentile of its usage plus 15%, rounded up to a convenient value."""
 
 from __future__ import annotations
 
@@ -23,16 +23,20 @@ DAYS: Final = 14
 ATTEMPTS_MIN: Final = 100
 HEADROOM: Final = 1.15
 _OVERSIZE_TOLERANCE: Final = 1.25
-"""What is asked for stays if it is enough, and at most so much more than is advised."""
+"""A sufficient request is left unchanged if it is at most this multiple of the recommendation."""
 SHARED_BYTES: Final = 2 * GIB
-"""The address space of a shared runner, unless its node says otherwise."""
+"""The default address space limit of a shared runner. A node can override it."""
 _LISTED_STEPS_MAX: Final = 5
 
 StepSizeVerdict = Literal["keep", "change", "add", "slot", "too_few", "not_measured"]
 
 
 class StepResourceRequest(Struct, array_like=True, frozen=True):
-    """A step of the current version. `with_steps`: the others that go to a worker with it; the last is measured."""
+    """A step of the current workflow version, and the resources that it requests.
+
+    `with_steps` names the other steps that are sent to a worker with it. Their combined usage is recorded on the last
+    step.
+    """
 
     workflow: str
     version: int
@@ -40,18 +44,18 @@ class StepResourceRequest(Struct, array_like=True, frozen=True):
     type: str
     resources: Resources | None = None
     writes: bool = False
-    with_steps: tuple[str, ...] = ()  # the first few
-    measured_with: str = ""  # the last of them, unless it is this one
+    with_steps: tuple[str, ...] = ()  # Only the first few.
+    measured_with: str = ""  # The last step of the group, unless it is this one.
     is_of_package: bool = False
 
     @property
     def selector(self) -> StepAttemptSelector:
-        """Its attempts."""
+        """The selector for this step's attempts."""
         return StepAttemptSelector(self.workflow, self.step, self.type, self.resources is not None)
 
 
 class StepSizeAdvice(Struct, frozen=True):
-    """`resources`: None where there is none to give. `why`: sentences."""
+    """The advice for a step. `why` has the reasons as sentences, and `resources` is None if there is no advice."""
 
     verdict: StepSizeVerdict
     why: list[str]
@@ -59,7 +63,7 @@ class StepSizeAdvice(Struct, frozen=True):
 
 
 def resource_requests_in(workflow: str, version: int, plan: ControlPlan) -> Iterator[StepResourceRequest]:
-    """Its steps, but for loops and those that only wait."""
+    """Yield the request of each step in a plan, except loops and steps that only wait."""
     for segment in plan.segments:
         if segment.body is not None or (segment.effect == "wait" and len(segment.steps) == 1):
             continue
@@ -78,7 +82,7 @@ def resource_requests_in(workflow: str, version: int, plan: ControlPlan) -> Iter
 
 
 def advise_step_size(request: StepResourceRequest, usage: MeasuredStepUsage) -> StepSizeAdvice:
-    """`needs`: of `asked.wanted`."""
+    """Recommend a step's resources, given the usage measured for `request.selector`."""
     attempts, current = usage.memory.attempts, request.resources
     if request.measured_with:
         return StepSizeAdvice(
@@ -181,7 +185,7 @@ def _advise_cpu(current: int, cpu: UsageDistribution) -> tuple[int, str]:
 def _with_memory_max(
     request: StepResourceRequest, size: ResourceSize, memory: UsageDistribution
 ) -> tuple[Resources, list[str]]:
-    """`memory_max` has room for the last hundredth, and is not lowered."""
+    """Add a `memory_max` that covers the largest 1% of attempts. An existing `memory_max` is never lowered."""
     current = request.resources
     memory_max = current.memory_max if current is not None and current.memory_max > current.size.memory else 0
     rare = max(memory.highest, memory.highest_limit + 1)
@@ -216,14 +220,14 @@ def _next_action(is_raised: bool) -> str:
 
 
 def round_memory(size: float) -> int:
-    """Up, to one of four steps between powers of two: 640 MiB, 1.5 GiB, 12 GiB."""
+    """Round memory up to one of four steps between powers of two, such as 640 MiB, 1.5 GiB or 12 GiB."""
     size = min(max(size, sizes.memory_min), sizes.memory_max)
     step = 1 << (int(size).bit_length() - 3)
     return math.ceil(size / step) * step
 
 
 def round_cpu(millicpu: float) -> int:
-    """Up, to a tenth; or to quarters up to 2, halves up to 4, and whole ones."""
+    """Round CPU up: to 0.1 at least, to quarters up to 2 cores, to halves up to 4, and to whole cores above."""
     if millicpu <= sizes.millicpu_min:
         return sizes.millicpu_min
     step = 250 if millicpu <= 2000 else 500 if millicpu <= 4000 else 1000
@@ -231,7 +235,7 @@ def round_cpu(millicpu: float) -> int:
 
 
 def resources_to_policy(resources: Resources) -> dict[str, float | str]:
-    """As it stands in a policy."""
+    """Return the resources in the form that a step's policy uses."""
     size = resources.size
     policy: dict[str, float | str] = {
         sizes.CPU: size.millicpu / 1000 if size.millicpu % 1000 else size.millicpu // 1000,
@@ -243,12 +247,12 @@ def resources_to_policy(resources: Resources) -> dict[str, float | str]:
 
 
 def format_policy_line(resources: Resources) -> str:
-    """To be pasted into a policy."""
+    """Return a `resources` line that can be pasted into a policy."""
     return f'"resources": {json.dumps(resources_to_policy(resources))}'
 
 
 def _format_memory(size: int) -> str:
-    """Without rounding."""
+    """Format a memory size without rounding it."""
     if size >= GIB and size % (GIB // 4) == 0:
         return f"{size / GIB:.2f}".rstrip("0").rstrip(".") + "GiB"
     unit, name = (MIB, "MiB") if size % MIB == 0 else (10**9, "GB") if size % 10**8 == 0 else (10**6, "MB")

@@ -1,4 +1,7 @@
-"""What attempts have needed. Values are counted in narrow bins: a query's memory does not grow with the attempts."""
+"""Measures the CPU and memory that attempts used.
+
+Values are counted in narrow bins, so a query's memory does not grow with the number of attempts.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ PERCENTILE: Final = 0.99
 
 
 class StepAttemptSelector(Struct, array_like=True, frozen=True):
-    """The attempts of a step, in whatever version: with `is_own` those in a runner of their own, else the others."""
+    """Selects a step's attempts in all versions: in dedicated runners if `is_own`, and otherwise in shared ones."""
 
     workflow: str
     step: str
@@ -23,19 +26,24 @@ class StepAttemptSelector(Struct, array_like=True, frozen=True):
 
 
 class UsageDistribution(Struct, array_like=True, frozen=True):
-    """Of processors, or of bytes. An attempt that was held at its limit counts as more than all that were not."""
+    """The distribution of CPU cores or memory bytes. An attempt that hit its limit ranks above all that did not."""
 
     attempts: int = 0
-    percentile: float = 0.0  # with `is_more`: a limit that it is above; 0: that of a shared runner
+    # With `is_more`, this is a limit that the true value exceeds, and 0 means a shared runner's limit.
+    percentile: float = 0.0
     is_more: bool = False
-    highest: float = 0.0  # that was measured
-    at_limit: int = 0  # attempts of which nothing is known but that they wanted more
-    highest_limit: float = 0.0  # of these
-    reached: float = 0.0  # the percentile if these had needed no more than they had
+    highest: float = 0.0  # The highest measured value.
+    at_limit: int = 0  # The attempts that hit their limit, so their real need is unknown.
+    highest_limit: float = 0.0  # The highest limit that was hit.
+    reached: float = 0.0  # The percentile if those attempts had needed exactly their limit.
 
 
 class MeasuredStepUsage(Struct, array_like=True, frozen=True):
-    """`out_of_memory`: attempts that ended so; those that another with more has followed are not `at_limit`."""
+    """A step's measured usage.
+
+    `out_of_memory` counts the attempts that ran out of memory. Those that were retried successfully with more are not
+    counted in `at_limit`.
+    """
 
     cpu: UsageDistribution = UsageDistribution()
     memory: UsageDistribution = UsageDistribution()
@@ -61,7 +69,7 @@ _BINS: Final = """
     SELECT place, is_at_limit, max(amount) AS most, count(*), count(*) FILTER (had_too_little) FROM amounts
     GROUP BY place, is_at_limit, floor(ln(amount + 1e-3) * 100) ORDER BY place, is_at_limit, most
 """
-# What the same task has needed when it was given more is what the attempt that had too little would have needed.
+# An attempt that ran out of memory is assumed to need what the same task used when it was given more.
 _MEMORY: Final = """
     , short AS MATERIALIZED (FROM attempts WHERE had_too_little), later AS (
         SELECT place, execution_id, loop_path, max(memory) AS given, max(memory_peak_bytes) AS needed
@@ -75,9 +83,9 @@ _MEMORY: Final = """
         FROM short LEFT JOIN later USING (place, execution_id, loop_path)
     )
 """
-# The processor time of a runner of its own is from its start on, and so is the time for which it was reserved. That
-# start takes all it can get: an attempt below half a second is never the reason for more. The kernel holds a step to
-# its processors by tenths of a second; a node that only watches binds it to whole ones.
+# A dedicated runner's CPU time and its reservation both include its startup. Startup uses all the CPU it can get, so an
+# attempt shorter than half a second never justifies more. The kernel enforces CPU limits in 100 ms periods. A node that
+# only monitors usage pins the step to whole cores.
 _CPU: Final = """
     , rates AS (
         SELECT *, cpu_us / greatest(wall_us, 1e6 * cpu_s / cpu, 1e5) AS used, wall_us < 5e5 AS is_short,
@@ -93,7 +101,7 @@ _CPU: Final = """
 
 
 class _Bin(NamedTuple):
-    """Amounts within 1 % of each other."""
+    """A histogram bin of amounts within 1% of each other."""
 
     position: int
     is_at_limit: bool
@@ -105,7 +113,7 @@ class _Bin(NamedTuple):
 def measure_step_usage(
     tables: AnalyticsTables, selectors: Sequence[StepAttemptSelector], since: float
 ) -> list[MeasuredStepUsage]:
-    """One for each that is wanted, of executions that ended from `since` on; no trials."""
+    """Return the usage for each selector, from executions that ended from `since` onward, excluding test runs."""
     columns = [[getattr(each, name) for each in selectors] for name in StepAttemptSelector.__struct_fields__]
 
     def bins_of(amounts: str) -> dict[int, list[_Bin]]:
@@ -124,7 +132,7 @@ def measure_step_usage(
 
 
 def _distribution(bins: list[_Bin]) -> UsageDistribution:
-    """`bins` ascend, and those at a limit come last."""
+    """Summarize histogram bins. They must be in ascending order, with the bins at a limit last."""
     if not bins:
         return UsageDistribution()
     found, at_limit = _at_percentile(bins), [each for each in bins if each.is_at_limit]

@@ -1,6 +1,9 @@
-"""What steps need of processors and memory, and how many nodes would do. It only advises, and stores nothing.
+"""Recommends CPU and memory for steps, and a number of nodes. It only gives advice, and stores nothing.
 
-inquiries.py   what the tables of analytics are asked
-questions.py   what the leader is asked: what steps ask for, and which nodes there are
-nodes.py       from both, the advice for a kind of node; pure. That for a step is node/sizing
+    api.py                  the routes; start here
+    analytics_queries.py    measures actual usage from the analytics tables
+    queries.py              gets the steps' resource requests and the current nodes from the leader
+    nodes.py                computes the advice for a node class, without I/O
+
+The advice for a step is computed in node/features/cost/right_sizing.
 """

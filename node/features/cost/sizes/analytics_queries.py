@@ -1,6 +1,7 @@
-"""What attempts have needed, and how many nodes they have filled at once.
+"""Analytics queries that measure the resource usage of attempts, and how many nodes they filled at once.
 
-Values are counted in narrow bins, and time in seconds: the memory of a query does not grow with the attempts.
+Values are counted in narrow bins and time in whole seconds, so a query's memory does not grow with the number of
+attempts.
 """
 
 from __future__ import annotations
@@ -19,33 +20,31 @@ from node.features.cost.right_sizing.measurement import (
 )
 
 WORK_COVERED: Final = 0.999
-"""Of the work of a kind of node: so much is to be done at once with the nodes that are advised."""
+"""The fraction of a node class's work that the recommended nodes must handle without waiting."""
 
 
 class MeasureSteps(AnalyticsQuery[list[MeasuredStepUsage]], frozen=True):
-    """One for each that is wanted, of executions that ended from `since` on; no trials."""
+    """Measures each selected step's usage in executions that ended from `since` onward, excluding test runs."""
 
     wanted: list[StepAttemptSelector]
     since: float
 
     def period(self) -> tuple[float, float]:
-        """See Inquiry."""
         return self.since, math.inf
 
     def answer(self, tables: AnalyticsTables) -> list[MeasuredStepUsage]:
-        """See Inquiry."""
         return measure_step_usage(tables, self.wanted, self.since)
 
 
 class NodeClassLoad(Struct, array_like=True, frozen=True):
-    """What ran on one kind of node. `usual` and `peak` are in nodes, averaged over a second."""
+    """The load on one node class. `usual` and `peak` are numbers of nodes, averaged over one second."""
 
     attempts: int = 0
-    slot_s: float = 0.0  # occupied, as the usage rows have it
+    slot_s: float = 0.0  # Occupied slot-seconds, counted as in the usage rows.
     cpu_s: float = 0.0
-    usual: float = 0.0  # WORK_COVERED of the work was done while no more were filled
+    usual: float = 0.0  # `WORK_COVERED` of the work ran at or below this load.
     peak: float = 0.0
-    largest: dict[str, float] = {}  # that an attempt reserved, by name
+    largest: dict[str, float] = {}  # The largest reservation of each resource by one attempt.
 
 
 _OCCUPANCY: Final = """
@@ -68,8 +67,9 @@ _LARGEST: Final = """
     SELECT class, part.key, max(part.value) FROM (SELECT class, unnest(map_entries(reserved)) AS part FROM held)
     GROUP BY ALL
 """
-# An attempt of which two fit on a node fills half of it, whatever is left over. A loop that is summed up is spread over
-# its time. `level` is what runs at the end of a second; `early` is what of its changes came after its beginning.
+# If two attempts of a size fit on a node, each counts as half a node, whatever capacity is left over. A summarized loop
+# is spread over its duration. `level` is the load at the end of a second. `early` corrects it for the part of the
+# second before each change.
 _LEVELS: Final = """
     , shares AS (
         SELECT class, epoch(ended_at) AS until, occupied, reserved,
@@ -101,18 +101,19 @@ _LEVELS: Final = """
 
 
 class MeasureLoad(AnalyticsQuery[dict[str, NodeClassLoad]], frozen=True):
-    """By kind, of attempts that ended from `since` on; trials too, which take room as others do. `has`: what one node
-    of each kind has, none of it 0."""
+    """Measures the load on each node class, from attempts that ended from `since` onward.
+
+    Test runs are included, because they also use capacity. `has` is the capacity of one node of each class, with no
+    zero values.
+    """
 
     has: dict[str, dict[str, float]]
     since: float
 
     def period(self) -> tuple[float, float]:
-        """See Inquiry."""
         return self.since, math.inf
 
     def answer(self, tables: AnalyticsTables) -> dict[str, NodeClassLoad]:
-        """See Inquiry."""
         names, amounts = (
             [list(has) for has in self.has.values()],
             [list(has.values()) for has in self.has.values()],
@@ -131,7 +132,7 @@ class MeasureLoad(AnalyticsQuery[dict[str, NodeClassLoad]], frozen=True):
 
 
 def _usual_and_peak(levels: list[tuple[float, ...]]) -> tuple[float, float]:
-    """Of (nodes, work), ascending."""
+    """Return the usual and the peak load, given (nodes, work) pairs in ascending order."""
     if not levels:
         return 0.0, 0.0
     done = list(accumulate(work for _, work in levels))

@@ -1,4 +1,4 @@
-"""/v1/cost/sizes: what steps ask for and what they need, and how many nodes would do."""
+"""Routes for /v1/cost/sizes: right-sizing advice for steps and nodes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ __all__ = ["get_node_sizes", "get_step_sizes"]
     resource="Some",
 )
 async def get_step_sizes(call: Call) -> AnyReply:
-    """What each step of the current versions asks for, what its attempts of 14 days have needed, and why."""
+    """Compare each current step's requested resources with its usage over 14 days, and recommend a size."""
     workflow = call.query().get("workflow")
     call.check_level(COST_LEVEL, "sizes")
     listed = await call.call_leader(ListRequestedSizes(workflow))
@@ -58,7 +58,7 @@ async def get_step_sizes(call: Call) -> AnyReply:
     problems=(*ANALYTICS_PROBLEMS, 403, 409),
 )
 async def get_node_sizes(call: Call) -> AnyReply:
-    """How busy the nodes of each kind were in 14 days, and how many would do at the same waiting time."""
+    """Get each node class's utilization over 14 days, and how many nodes would give the same waiting time."""
     call.query()
     tenant_scope_of(call, all_tenants=True)
     call.check_level(COST_LEVEL, "sizes")

@@ -1,8 +1,8 @@
-"""The advice for one kind of node: as many as its attempts have filled at once, and 15 %.
+"""Recommends the size of a node class: the number of nodes that attempts filled at once, plus 15%.
 
-While the attempts that run would fit on so many nodes, none of them waits for the others. So the mean decides nothing:
-five nodes that are full for ten minutes a day are all needed. No more are ever advised than there are, since what had
-to wait does not show in what ran.
+As long as the running attempts fit on that many nodes, none has to wait. The mean load is irrelevant: five nodes that
+are full for ten minutes a day are all needed. The advice never exceeds the current size, because work that had to wait
+does not show up as load.
 """
 
 from __future__ import annotations
@@ -18,15 +18,17 @@ from node.features.cost.sizes.analytics_queries import WORK_COVERED, NodeClassLo
 from node.language.policies.resources import CPU, SLOTS
 
 _COVERAGE_MIN: Final = 0.9
-"""Of what the usage rows say was occupied: with less in the tables, peaks may be missing."""
+"""The fraction of the recorded usage that the analytics tables must contain. With less, peaks may be missing."""
 _WEEK_DAYS: Final = 8
-"""So many days of the calendar have a whole week."""
+"""The number of calendar days that is sure to include a full week."""
 
 PoolSizeVerdict = Literal["keep", "fewer", "too_few", "incomplete"]
 
 
 class SizingNode(Struct, array_like=True, frozen=True):
-    """A member that is up. `has`: slots and what it offers, none of it 0. `takes`: its queues and labels, as a text."""
+    """A member that is up. `has` is its slots and resources, without zeros. `takes` is its queues and
+    labels as text.
+    """
 
     id: str
     is_voter: bool
@@ -35,16 +37,16 @@ class SizingNode(Struct, array_like=True, frozen=True):
 
 
 class NodeClassPool(Struct, array_like=True):
-    """The nodes of one kind, and over the period what they offered and what of it was occupied."""
+    """The nodes of one class, with the capacity that was offered and occupied over the period."""
 
     nodes: list[SizingNode] = []
-    days: int = 0  # on which any were up
+    days: int = 0  # The number of days on which any node was up.
     offered: Quantities = {}
     occupied: Quantities = {}
 
     @property
     def smallest(self) -> Quantities:
-        """Name by name, of the nodes that have any."""
+        """The smallest amount of each resource, among the nodes that offer it."""
         names = {name for node in self.nodes for name in node.has}
         return {
             name: min(node.has[name] for node in self.nodes if name in node.has) for name in sorted(names)
@@ -52,7 +54,7 @@ class NodeClassPool(Struct, array_like=True):
 
     @property
     def busy(self) -> float:
-        """The share of the slots, and that of whatever else was the most reserved."""
+        """The utilization: the occupied share of slots, plus that of the most heavily reserved resource."""
         shares = {
             name: self.occupied.get(name, 0.0) / offered for name, offered in self.offered.items() if offered
         }
@@ -60,7 +62,7 @@ class NodeClassPool(Struct, array_like=True):
 
 
 class PoolSizeAdvice(Struct, frozen=True):
-    """`nodes`: None where there is none to give. `why`: sentences."""
+    """The advice for a node class. `why` has the reasons as sentences, and `nodes` is None if there is no advice."""
 
     verdict: PoolSizeVerdict
     why: list[str]
@@ -68,7 +70,7 @@ class PoolSizeAdvice(Struct, frozen=True):
 
 
 def advise_pool_size(pool: NodeClassPool, load: NodeClassLoad) -> PoolSizeAdvice:
-    """`load`: measured in nodes of `pool.smallest`."""
+    """Recommend a number of nodes. `load` must be measured in nodes of the size `pool.smallest`."""
     if load.attempts < ATTEMPTS_MIN and pool.days < _WEEK_DAYS:
         lacking = ATTEMPTS_MIN - load.attempts
         return PoolSizeAdvice(
@@ -111,7 +113,7 @@ def _table_coverage(pool: NodeClassPool, load: NodeClassLoad) -> float:
 
 
 def _nodes_for_largest_attempt(pool: NodeClassPool, load: NodeClassLoad) -> int:
-    """However rarely it runs. One that is larger than the smallest node counts as several of these."""
+    """Return the nodes needed for the largest attempt, however rarely it runs, in multiples of the smallest node."""
     has = pool.smallest
     return max(
         (math.ceil(amount / has[name]) for name, amount in load.largest.items() if name in has), default=0

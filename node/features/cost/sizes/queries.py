@@ -1,4 +1,4 @@
-"""What the leader is asked for sizes: what the steps of the current versions ask for, and which nodes there are."""
+"""Leader queries for right-sizing: the resources that current steps request, and the nodes that exist."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ __all__ = ["GetNodeClassPools", "ListRequestedSizes"]
 
 _METHOD: Final = "engine.cost_sizes"
 steps_max: Final = 2000
-"""In an answer; those with `resources` come first."""
+"""The most steps in a response. Steps with `resources` take precedence."""
 
 
 class RequestedSizes(Struct, array_like=True, frozen=True):
-    """At the cluster time `now`. `left_out`: above `steps_max`."""
+    """The steps' resource requests at the cluster time `now`. `left_out` counts the steps beyond `steps_max`."""
 
     steps: list[StepResourceRequest]
     left_out: int
@@ -41,7 +41,7 @@ class RequestedSizes(Struct, array_like=True, frozen=True):
 
 
 class ListRequestedSizes(Query[RequestedSizes], frozen=True, tag=1):
-    """Of one workflow of the caller's tenant, or of all that they may read. Raises NotFound."""
+    """Lists the requests of one workflow in the caller's tenant, or of all that they may read. Raises NotFound."""
 
     method = _METHOD
     asked_by = "any node"
@@ -62,9 +62,8 @@ class ListRequestedSizes(Query[RequestedSizes], frozen=True, tag=1):
         shared: list[StepResourceRequest] = []
         count = 0
         for id, version in sorted(found, key=lambda each: each[0]):
-            if (
-                definition := state.definitions.get(version.plan)
-            ) is not None:  # else it was deleted meanwhile
+            # It may have been deleted in the meantime.
+            if (definition := state.definitions.get(version.plan)) is not None:
                 for step in resource_requests_in(id, version.version, definition.program.plan):
                     count += 1
                     if len(alike := shared if step.resources is None else own) < steps_max:
@@ -75,14 +74,14 @@ class ListRequestedSizes(Query[RequestedSizes], frozen=True, tag=1):
 
 
 class NodeClassPools(Struct, array_like=True, frozen=True):
-    """By kind, of which any are up; from the beginning of a day on."""
+    """The pool of each node class that has a node up. `since` is the start of the first day that is counted."""
 
     pools: dict[str, NodeClassPool]
     since: float
 
 
 class GetNodeClassPools(Query[NodeClassPools], frozen=True, tag=2):
-    """Raises Forbidden for whoever may not look at the cluster."""
+    """Gets each node class's nodes and usage. Raises Forbidden if the caller may not view the cluster."""
 
     method = _METHOD
     asked_by = "any node"

@@ -1,1 +1,4 @@
-"""Breakpoints: a step of live executions is held for a while, so that somebody can look, correct and let go."""
+"""Breakpoints: pause live executions before a step, so that a user can inspect, edit and resume them.
+
+Start with `api.py`. `queries.py` runs on the leader, and `state.py` holds the commands.
+"""

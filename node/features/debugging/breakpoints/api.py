@@ -1,4 +1,4 @@
-"""/v1/breakpoints: holding live executions before a step; and letting what is held go on."""
+"""The routes that manage breakpoints (`/v1/breakpoints`) and resume paused steps."""
 
 from __future__ import annotations
 
@@ -47,8 +47,11 @@ ForS = Annotated[float, Meta(gt=0, le=breakpoint_s_max)]
 
 
 class BreakpointBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/breakpoints`. `when`: an expression that sees what the step would. It ends after `for_s`, and holds
-    `most` executions at once."""
+    """The body of `POST /v1/breakpoints`.
+
+    `when` is a condition that sees the same values as the step. The breakpoint expires after `for_s` seconds, and
+    pauses up to `most` executions at a time.
+    """
 
     workflow_id: WorkflowId
     step: ShortText
@@ -58,14 +61,17 @@ class BreakpointBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ExtendBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/breakpoints/{id}/extend`. It ends no sooner than `for_s` from now."""
+    """The body of `POST /v1/breakpoints/{id}/extend`. The breakpoint lasts at least `for_s` more seconds."""
 
     for_s: ForS = q.DEFAULT_DURATION_S
 
 
 class ContinueBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions/{id}/continue`: all that is held, or that of `step`, or that in the round `path`. `input`,
-    where that is one step: what it gets in place of what it would get."""
+    """The body of `POST /v1/executions/{id}/continue`.
+
+    All paused steps resume, unless `step` or the round `path` selects some. If exactly one is selected, `input`
+    replaces its input.
+    """
 
     step: ShortText | None = None
     path: LoopPath | None = None
@@ -85,9 +91,10 @@ class ContinueBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource=CHECKED_ON_LOOKUP,
 )
 async def add(call: Call) -> AnyReply:
-    """Hold executions of a workflow before a step, where a condition holds; for a time, and only so many at once.
+    """Add a breakpoint that pauses executions of a workflow before a step.
 
-    422 for a step that no version has, and for a wrong condition, with its `position`.
+    A breakpoint can have a condition. It expires, and pauses a limited number of executions at a time. Returns 422 if
+    no version has the step, or if the condition is invalid (with the `position` of the error).
     """
     fields = await call.read(BreakpointBody)
     _check_level(call)
@@ -107,7 +114,7 @@ async def add(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def list_all(call: Call) -> AnyReply:
-    """The breakpoints that have not ended, oldest first, each with what it holds."""
+    """List the active breakpoints, oldest first, with their paused steps."""
     workflow_id = call.query().get("workflow_id", "")
     _check_level(call)
     views = await call.call_leader(q.ListBreakpoints(call.caller.tenant, workflow_id))
@@ -123,7 +130,7 @@ async def list_all(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def get(call: Call) -> AnyReply:
-    """One breakpoint, with what it holds."""
+    """Get a breakpoint and its paused steps."""
     call.query()
     _check_level(call)
     return Reply(
@@ -146,7 +153,7 @@ async def get(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def extend(call: Call) -> AnyReply:
-    """Give it more time, up to a day after it was added; what it holds stays held."""
+    """Extend a breakpoint, up to one day after it was added. Its steps stay paused."""
     fields = await call.read(ExtendBody)
     _check_level(call)
     view = await call.call_leader(
@@ -164,7 +171,7 @@ async def extend(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def remove(call: Call) -> AnyReply:
-    """Remove it; what it holds goes on, and is in `held` of the answer."""
+    """Remove a breakpoint and resume its paused steps, which the response lists in `held`."""
     call.query()
     _check_level(call)
     return Reply(
@@ -186,9 +193,9 @@ async def remove(call: Call) -> AnyReply:
     row="executions id",
 )
 async def continue_execution(call: Call) -> AnyReply:
-    """Let steps run that are held at a breakpoint, perhaps one with an edited input; 202 when that is durable.
+    """Resume steps that are paused at a breakpoint, optionally editing the input of one.
 
-    409 when nothing is held, and when the input cannot be edited.
+    Returns 202 once the change is durable. Returns 409 if no step is paused, or if the input cannot be edited.
     """
     fields = await call.read(ContinueBody)
     value = None if fields.input is UNSET else encode_raw_json(bytes(fields.input), "input")
@@ -202,7 +209,7 @@ async def continue_execution(call: Call) -> AnyReply:
 
 
 def _check_level(call: Call) -> None:
-    """A leader of an earlier release would not know the question."""
+    """Raise `Conflict` if the leader may be too old to support breakpoints."""
     if call.node.level() < BREAKPOINTS_LEVEL:
         raise Conflict(
             f"a breakpoint needs feature level {BREAKPOINTS_LEVEL} of the cluster: upgrade all nodes first"

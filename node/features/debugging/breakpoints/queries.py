@@ -1,4 +1,4 @@
-"""What is asked about breakpoints, and done to them. Each is judged by the rights to its workflow."""
+"""The queries and mutations for breakpoints. Each is authorized by the caller's permissions on the workflow."""
 
 from __future__ import annotations
 
@@ -47,20 +47,22 @@ if TYPE_CHECKING:
 
 DEFAULT_DURATION_S: Final = 3600.0
 DEFAULT_PAUSED_MAX: Final = 10
-"""Where nothing else is asked for."""
+"""The default number of executions that a breakpoint pauses at a time."""
 condition_chars_max: Final = 2000
-"""Of the condition of a breakpoint, which goes along with tasks."""
+"""The length limit of a condition, which is sent along with tasks."""
 _SHARED_STATE_NAMES: Final = frozenset({"variables", "context"})
 
 
 def new_id(key: str | None = None) -> str:
-    """For AddBreakpoint. The same key of a request gives the same id, and so the same breakpoint while that lasts."""
+    """Return a new breakpoint ID. The same idempotency key gives the same ID, and so the same breakpoint while it
+    lasts.
+    """
     digest = hashlib.sha256(key.encode(errors="replace")).hexdigest() if key else secrets.token_hex(6)
     return f"bp-{digest[:12]}"
 
 
 class ListBreakpoints(Query[list[BreakpointView]], frozen=True, tag=1):
-    """Those that the caller may see, oldest first; with `workflow_id` only its own."""
+    """Lists the breakpoints that the caller may see, oldest first, optionally for one workflow."""
 
     method = "engine.breakpoints"
     asked_by = "any node"
@@ -81,7 +83,7 @@ class ListBreakpoints(Query[list[BreakpointView]], frozen=True, tag=1):
 
 
 class GetBreakpoint(Query[BreakpointView], frozen=True, tag=2):
-    """Raises NotFound."""
+    """Returns one breakpoint. Raises `NotFound`."""
 
     method = "engine.breakpoints"
     asked_by = "any node"
@@ -94,7 +96,10 @@ class GetBreakpoint(Query[BreakpointView], frozen=True, tag=2):
 
 
 class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
-    """`id`: by `new_id`. Raises NotFound, Conflict, and RequestInvalid, whose `problems` name the field."""
+    """Adds a breakpoint with an ID from `new_id`.
+
+    Raises `NotFound`, `Conflict`, or `RequestInvalid` with the field named in `problems`.
+    """
 
     asked_by = "any node"
     tenant: str
@@ -130,7 +135,7 @@ class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
         return view
 
     def _sibling_steps(self, leader: Coordinator) -> set[str]:
-        """Of the versions that have the step: executions of older ones may be under way."""
+        """Return the steps of all versions that contain this step, since older versions may still be running."""
         workflow = leader.state.workflows.get(key_of(self.tenant, self.workflow_id))
         if workflow is None:
             raise NotFound(f"no workflow {self.workflow_id[:100]!r} is registered")
@@ -143,7 +148,7 @@ class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
 
 
 class ExtendBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=413):
-    """It ends no sooner than `for_s` from now, and no later than a day after it was made. Raises NotFound."""
+    """Extends a breakpoint to at least `for_s` from now, up to a day after its creation. Raises `NotFound`."""
 
     asked_by = "any node"
     tenant: str
@@ -161,7 +166,10 @@ class ExtendBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=413):
 
 
 class RemoveBreakpointMutation(Mutation[BreakpointView | None], frozen=True, tag=414):
-    """The answer has what it held; None: an earlier leader has removed it. Raises NotFound. See `remove`."""
+    """Removes a breakpoint and returns it with the steps that it had paused.
+
+    The result is None if an earlier leader already removed it. Raises `NotFound`. See `remove`.
+    """
 
     asked_by = "any node"
     tenant: str
@@ -176,7 +184,7 @@ class RemoveBreakpointMutation(Mutation[BreakpointView | None], frozen=True, tag
             if in_doubt:
                 return None
             raise
-        if view.held:  # so that it has gone on when this is answered; else its timer sees to that
+        if view.held:  # resume them before responding; if that fails, the timer does it
             timer = timer_of((self.tenant, self.id), 0.0).key
             with suppress(ThaiyyalError):
                 await leader.propose(c.TimerFired(timer.id, timer.segment, timer.path, timer.attempt))
@@ -184,15 +192,18 @@ class RemoveBreakpointMutation(Mutation[BreakpointView | None], frozen=True, tag
 
 
 async def remove(call_leader: LeaderCaller, tenant: str, id: str) -> BreakpointView:
-    """Durable when it returns, with what it held. Raises NotFound."""
+    """Remove a breakpoint durably, and return it with the steps that it had paused. Raises `NotFound`."""
     with masked_reads():
         before = await call_leader(GetBreakpoint(tenant, id))
     return await call_leader(RemoveBreakpointMutation(tenant, id)) or before
 
 
 class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
-    """What is held of an execution goes on: all, or that of `step`, or under `path`. `input`, where that is one step:
-    what it gets. Raises NotFound; Conflict, which names what is held, or why the input cannot be edited."""
+    """Resumes an execution's paused steps: all of them, or those selected by `step` or `path`.
+
+    If exactly one is selected, `input` replaces its input. Raises `NotFound`, or a `Conflict` that lists the paused
+    steps or explains why the input cannot be edited.
+    """
 
     asked_by = "any node"
     execution_id: str
@@ -239,10 +250,11 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
             value = await leader.signals.prepare_replacement_result(x, program, place, self.input, scope.path)
         else:
             value = await leader.signals.encrypt_classified(x, program.plan, None, self.input)
-        return replace(command, step=step, path=scope.path, input=value)  # the one that it was judged for
+        # pin the step that the edit was authorized for
+        return replace(command, step=step, path=scope.path, input=value)
 
 
-# ---- at the leader ---------------------------------------------------------------------------------------------------
+# ---- helpers that run on the leader ------------------------------------------------------------------------
 
 
 def _require_breakpoint(leader: Coordinator, tenant: str, id: str) -> None:
@@ -274,7 +286,7 @@ def _suggestion(step: str, steps: Collection[str]) -> str:
 
 
 def _compile_condition(text: str, steps: Collection[str]) -> CompiledExpression:
-    """Raises RequestInvalid; ExpressionInvalid, with the place in the text."""
+    """Compile a condition. Raises `RequestInvalid`, or `ExpressionInvalid` with the position of the error."""
     if len(text) > condition_chars_max:
         raise _invalid_field(
             "when", f"it has {len(text)} characters (limit condition_chars_max: {condition_chars_max})"

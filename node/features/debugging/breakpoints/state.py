@@ -1,4 +1,4 @@
-"""What makes, extends and removes breakpoints. Their table is the coordinator's, whose run rule asks it."""
+"""The commands that add, extend and remove breakpoints. The coordinator owns the table, as its run rule reads it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from node.coordinator.state.state import State, scope_at
 
 
 class PausedStepView(Struct, frozen=True, array_like=True):
-    """A step that a breakpoint holds."""
+    """A step that is paused at a breakpoint."""
 
     execution_id: str
     step: str
@@ -29,7 +29,9 @@ class PausedStepView(Struct, frozen=True, array_like=True):
 
 
 class BreakpointView(Struct, frozen=True, array_like=True):
-    """A breakpoint as it is read. `when` and `problem` are "" where it has none; `held`: the longest held first."""
+    """A breakpoint as queries return it. `when` and `problem` may be "". `held` lists the longest-paused
+    step first.
+    """
 
     id: str
     workflow_id: str
@@ -44,7 +46,7 @@ class BreakpointView(Struct, frozen=True, array_like=True):
 
 
 def view_of(state: State, key: BreakpointKey) -> BreakpointView:
-    """Of one that is there."""
+    """Return the view of a breakpoint, which must exist."""
     row, held = state.breakpoints[key], []
     for id, spots in state.breakpoints.paused_attempts.get(key, {}).items():
         x = state.executions[id]
@@ -58,12 +60,12 @@ def view_of(state: State, key: BreakpointKey) -> BreakpointView:
 
 
 def not_found_message(id: str) -> str:
-    """What is said of one that is not there."""
+    """Return the error message for a breakpoint that does not exist."""
     return f"there is no breakpoint {id[:100]!r}: it may have expired, or have been removed"
 
 
 class AddBreakpoint(Command, frozen=True, tag=412):
-    """The times of `row` are set here. One that is there under this id, and is the same, stays as it is."""
+    """Adds a breakpoint and sets the times of `row`. An identical breakpoint with this ID is left unchanged."""
 
     feature_level = BREAKPOINTS_LEVEL
     tenant: str
@@ -92,8 +94,10 @@ class AddBreakpoint(Command, frozen=True, tag=412):
 
 
 class ExtendBreakpoint(Command, frozen=True, tag=413):
-    """It ends no sooner than `for_s` from now, as far as its day lasts. From then on its condition sees only those of
-    its classes that are among `classes`."""
+    """Extends a breakpoint to at least `for_s` from now, up to a day after its creation.
+
+    Its condition loses access to any data class that is not in `classes`.
+    """
 
     feature_level = BREAKPOINTS_LEVEL
     tenant: str
@@ -117,7 +121,9 @@ class ExtendBreakpoint(Command, frozen=True, tag=413):
 
 
 class RemoveBreakpoint(Command, frozen=True, tag=414):
-    """Its time is over, so that what it alone holds goes on by its timer. The answer has what it holds."""
+    """Expires a breakpoint, so that its timer resumes the steps that only it pauses. Returns it with its
+    paused steps.
+    """
 
     feature_level = BREAKPOINTS_LEVEL
     tenant: str

@@ -1,1 +1,4 @@
-"""An execution is taken out of the cluster as one file, with stand-ins for the values that are not named."""
+"""Debug bundles: export an execution as one file, with placeholders for all values that are not selected.
+
+Start with `api.py`. The file format and redaction are in `format/`.
+"""

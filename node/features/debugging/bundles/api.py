@@ -1,4 +1,4 @@
-"""/v1/executions/{id}/bundle: an execution and its children as one file."""
+"""`/v1/executions/{id}/bundle`: exports an execution and its children as one file."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ TAG: Final = "executions"
 
 log_lines_max: Final = 10_000
 log_bytes_max: Final = 8 * 1024 * 1024
-"""Of the logs in a bundle, as JSON. Beyond these it has the last lines of the execution and its nearest children."""
+"""The JSON size limit of a bundle's logs. The last lines of the execution and its nearest children have priority."""
 _ZIP: Final = "application/zip"
 
 
@@ -49,9 +49,9 @@ _ZIP: Final = "application/zip"
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_bundle(call: Call) -> AnyReply:
-    """An execution and its children as one file, which `debug` and `replay` take in place of an id.
+    """Export an execution and its children as a debug bundle.
 
-    It leaves a record in the audit log.
+    The `debug` and `replay` commands accept the file in place of an ID. The export is recorded in the audit log.
     """
     query = call.query()
     try:
@@ -60,9 +60,8 @@ async def get_bundle(call: Call) -> AnyReply:
         raise invalid_query("values", error.message) from None
     with_logs = query.flag("logs") and ALL in values
     id = await execution_id_of(call)
-    if (
-        call.node.level() < RecordExport.feature_level
-    ):  # a leader of an earlier release does not know the question
+    # an older leader does not support this query
+    if call.node.level() < RecordExport.feature_level:
         with masked_reads():
             await call.node.engine.get(id)
         raise Conflict(
@@ -79,7 +78,7 @@ async def get_bundle(call: Call) -> AnyReply:
 
 
 async def _logs(call: Call, ids: Sequence[str]) -> dict[str, list[dict[str, Any]]]:
-    """Who may read an execution may read its lines."""
+    """Return the executions' log lines, within the limits. Permission to read an execution includes its logs."""
     logs: dict[str, list[dict[str, Any]]] = {}
     lines_left, bytes_left = log_lines_max, log_bytes_max
     for service in [

@@ -1,4 +1,4 @@
-"""A bundle is made by the leader, and is in the audit log before it goes out. From feature level 17 on."""
+"""The query that builds a debug bundle on the leader, and audits it before it is sent. Requires feature level 17."""
 
 from __future__ import annotations
 
@@ -18,8 +18,10 @@ if TYPE_CHECKING:
 
 
 class BundleExportResponse(Struct, frozen=True, array_like=True):
-    """`file`: as a value. `ids`: of the executions in it. `on_record`: the rows and classes of marked values that went
-    into it, which need no second record."""
+    """A bundle file as an encoded value, and the IDs of its executions.
+
+    `on_record` lists the (row, data class) pairs that are already recorded as read and need no second audit record.
+    """
 
     file: BigValue
     ids: list[str]
@@ -27,8 +29,10 @@ class BundleExportResponse(Struct, frozen=True, array_like=True):
 
 
 class GetBundle(Query[BundleExportResponse], frozen=True):
-    """`values`: as `names_in` gives them. `with_logs`: whoever asks will add them. Raises NotFound, NotRecorded,
-    RequestInvalid, TooLarge, Overloaded and Unavailable."""
+    """Exports a bundle. `values` comes from `parse_selectors`, and `with_logs` means the caller will add logs.
+
+    Raises `NotFound`, `NotRecorded`, `RequestInvalid`, `TooLarge`, `Overloaded` or `Unavailable`.
+    """
 
     method = "engine.bundle"
     asked_by = "any node"
@@ -50,7 +54,7 @@ class GetBundle(Query[BundleExportResponse], frozen=True):
 
 
 def _audit_details(values: Sequence[str], children: int, *, with_logs: bool) -> Iterator[str]:
-    """In several records, where one has no room for all names."""
+    """Yield the audit text of an export, split into several records if the names do not fit into one."""
     extras = [f"children: {children}"] * bool(children) + ["with logs"] * with_logs
     text = "; ".join([*extras, "values:"])
     for name in values or ("none",):

@@ -1,4 +1,4 @@
-"""That an execution has left the cluster: a record in the audit log, and nothing else."""
+"""The command that records an export in the audit log. It changes no other state."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
 
 
 class RecordExport(Command, frozen=True, tag=430):
-    """The caller is about to get a bundle. `about`: which values it has."""
+    """Records that the caller is about to receive a bundle. `about` lists the real values in it."""
 
     feature_level = BREAKPOINTS_LEVEL
     id: str
     about: str
 
     def apply(self, context: ApplyContext) -> None:
-        """Its record is made with those of the other commands."""
+        """Do nothing: the audit record is written in the same way as for every other command."""
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("getBundle", self.id, self.about)

@@ -1,8 +1,14 @@
-"""An execution once more, with today's definition and code: only the answers are old (docs/replay.md).
+"""Replays an execution with the current definition and code, using its recorded responses (docs/replay.md).
 
-`change.py` is what is tried, `verdicts.py` what comes of it, and `replay.py` leads from the one to the other.
-`editions.py` compiles the definition, `past.py` reads the recording (`opening.py`), and a `scene.py` has both.
-`course.py` is the world of the `InProcess` that runs it: with `starting.py`, `cues.py`, `beyond.py` and `rule.py`.
-`tasks.py` runs a task, `acting.py`, whose steps go to `computing.py` or `answering.py` (`questions/`, `outcomes.py`).
-`findings.py` keeps what differs, `missed.py` adds what was not done, and `own_recording.py` is for debuggers.
+Start with `replay.py`, which takes a change (`change.py`) and returns a verdict (`verdicts.py`).
+
+- `context.py` holds the compiled definition (`definitions.py`) and the recording (`recording_index.py`,
+  `decryption.py`).
+- `driver.py` drives an `InProcessEngine` engine, with `startup.py`, `external_events.py`, `continuation.py` and
+  `rule.py`.
+- `tasks.py` runs one task, whose state is in `task_context.py`.
+- `pure_steps.py` reruns pure steps. `effect_steps.py` gives the others their recorded responses, if `requests/` finds
+  that they send the same request. `outcomes.py` compares the results.
+- `findings.py` collects the differences, and `missed_steps.py` adds the steps that did not run.
+- `replay_recording.py` records the replay for debuggers. `runners/` runs replays in isolated processes.
 """

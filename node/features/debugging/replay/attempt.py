@@ -1,4 +1,4 @@
-"""What a function of the user's finds as its attempt, in a replay."""
+"""The attempt object that a user's function receives during a replay."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ from node.language.messages import Task
 
 
 class ReplayAttempt:
-    """See `Attempt` of node/worker/user_steps.py. What a function tells goes nowhere."""
+    """Implements `Attempt` of node/worker/python_steps/user_steps.py. Everything that a function reports is
+    discarded.
+    """
 
     cancelled = False
     step = ""
     used_placeholder = False
-    """The step that runs has asked for what only a node has, and got a stand-in."""
+    """Whether the running step requested something that only a node has, and received a placeholder."""
 
     def __init__(self, task: Task) -> None:
         self.task = task
@@ -34,19 +36,19 @@ class ReplayAttempt:
         return self.secret(step, name)
 
     def hide(self, name: str, value: Any) -> None:
-        """It is given nothing."""
+        """Do nothing: a replay has no real secrets to mask."""
 
     def hide_token(self, token: str) -> None:
-        """Nor that."""
+        """Do nothing: a replay has no real tokens to mask."""
 
     def last_heartbeat(self) -> bytes | None:
         return self.task.heartbeat
 
     def report_heartbeat(self, details: bytes) -> None:
-        """Those of then are in the recording."""
+        """Discard the heartbeat. The original ones are in the recording."""
 
     def report_metered(self, name: str, amount: float) -> None:
-        """Nothing is bought."""
+        """Discard the usage, because a replay incurs no cost."""
 
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
-        """Nobody reads along."""
+        """Discard the log line."""

@@ -1,4 +1,4 @@
-"""What is tried on recorded executions: plain data, which crosses to other processes."""
+"""The change to test against recorded executions, as plain data that can be sent to other processes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from msgspec import Struct
 
 
 class MockResponse(Struct, frozen=True):
-    """Somebody's result for a step that the recording has none for. `path` None: in every round."""
+    """A user's result for a step that has none in the recording. If `path` is None, it applies to every round."""
 
     step: str
     value: bytes  # encoded
@@ -16,24 +16,23 @@ class MockResponse(Struct, frozen=True):
 
 
 class ValueOverride(Struct, frozen=True):
-    """A value that somebody has changed in a debugger. It holds from just before `step` runs in the round `path`."""
+    """A value changed in a debugger. It applies from just before `step` runs in the round `path`."""
 
     execution: str
     step: str
     path: tuple[int, ...]
-    what: Literal[
-        "node", "inputs", "variables", "item", "result"
-    ]  # `result`: the step gives it, and is not run
-    name: str  # of the step, the input or the variable; "" for the item and the result
+    # with `result`, the step returns the value without running
+    what: Literal["node", "inputs", "variables", "item", "result"]
+    name: str  # the step, input or variable; "" for `item` and `result`
     value: bytes  # encoded
 
 
 class ReplayChange(Struct, frozen=True, kw_only=True):
-    """Without anything, an execution is replayed as it was defined."""
+    """The modifications to apply in a replay. With none, the execution is replayed with its own definition."""
 
     workflow: bytes | None = None
-    """In the place of the execution's own definition."""
+    """The definition that replaces the execution's own."""
     children: dict[str, bytes] = {}
-    """By workflow id: in the place of the definitions that its children had."""
+    """The definitions that replace those of its children, by workflow ID."""
     answers: tuple[MockResponse, ...] = ()
     overrides: tuple[ValueOverride, ...] = ()

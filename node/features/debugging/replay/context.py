@@ -1,4 +1,4 @@
-"""What the parts of one execution's replay have in common."""
+"""The state that the components of one replay share."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ from node.features.debugging.replay.verdicts import DifferenceKind, ReplayDiffer
 from node.language.steps.base import StepType
 
 tasks_beyond_max: Final = 20_000
-"""Tasks of a replay, with its children, beyond twice the turns of their recordings."""
+"""The extra tasks that a replay and its children may run, beyond twice their recorded turns."""
 bytes_beyond_max: Final = 256 * 1024 * 1024
-"""Of the results that it makes, beyond twice those that were recorded."""
+"""The extra result bytes that a replay may produce, beyond twice the recorded size."""
 
 
 @dataclass(eq=False)
 class ReplaySession:
-    """One call of `replay`: it is shared by the execution and its children."""
+    """The state of one call to `replay`, shared by the execution and its children."""
 
     reader: RecordingReader
     change: ReplayChange
@@ -46,7 +46,7 @@ class ReplaySession:
     bytes_allowed: int = 0
 
     def spend(self, size: int) -> None:
-        """For a task with results of this size. Raises NotReplayed."""
+        """Count one task with results of `size` bytes. Raises `NotReplayed` if a limit is exceeded."""
         self.tasks_allowed -= 1
         self.bytes_allowed -= size
         if self.tasks_allowed < -tasks_beyond_max:
@@ -60,7 +60,7 @@ class ReplaySession:
 
 
 class ReplayContext:
-    """`pairing`: with the definition that the execution had last."""
+    """The state of one execution's replay. `pairing` refers to the last definition that the execution used."""
 
     def __init__(
         self,
@@ -77,23 +77,23 @@ class ReplayContext:
         self.record: Execution = recording.timeline.record
         self.now = self.record.created_at
         self.position: Position = (0, 0)
-        """Of what was done last."""
+        """The position of the latest action."""
         self.is_over = False
-        """All turns of the recording have been gone through."""
+        """Whether all turns of the recording have been applied."""
         self.overrides = OverrideTracker(
             [each for each in session.change.overrides if each.execution == self.record.id],
             definition.program,
         )
         self.names = [step.id for step in definition.plan.steps]
-        """By step. That of one which is found by its question is the name of the recorded step."""
+        """The name of each step. A step that was matched by its request takes the recorded step's name."""
         self.numbers = definition.numbers
         self.changed_signal_waits: set[StepInRound] = set()
-        """Steps that wait for another signal than they did."""
+        """The steps that wait for a different signal than they originally did."""
         self._parent_position = parent_position
 
     @cached_property
     def links(self) -> ReplaySignedLinks:
-        """See there."""
+        """The provider of signed links for this execution."""
         return ReplaySignedLinks(self.record.id, self._values)
 
     def _values(self) -> list[bytes]:
@@ -106,17 +106,17 @@ class ReplayContext:
         return values
 
     def place_of(self, segment: int, path: Path) -> StepInRound:
-        """By the step that it stands for."""
+        """Return the name of the step that represents the segment, and the path."""
         return self.names[anchor_of(self.definition.plan.segments[segment])], path
 
     def rename(self, step: int, name: str) -> None:
-        """A new step asks what one that is gone has asked."""
+        """Treat a new step as the removed step `name`, because it sends the same request."""
         self.names[step] = name
         self.numbers = {**self.numbers, name: step}
         self.session.findings.renamed[name.removeprefix(REMOVED_PREFIX)] = self.definition.plan.steps[step].id
 
     def global_position(self, position: Position) -> Position:
-        """Among those of all executions."""
+        """Convert a position so that it can be ordered among those of all executions in the replay."""
         return self._parent_position + position
 
     def report_difference(
@@ -131,7 +131,9 @@ class ReplayContext:
         seq: int | None = None,
         is_independent: bool = False,
     ) -> None:
-        """Report a difference (see `Findings.tell`). `step` is an index, or the ID and effect of a removed step."""
+        """Report a difference (see `ReplayFindings.add`). `step` is an index, or the ID and effect of a
+        removed step.
+        """
         if isinstance(step, int):
             found = self.definition.plan.steps[step]
             step = found.id, found.effect

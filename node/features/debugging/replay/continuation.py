@@ -1,4 +1,4 @@
-"""A replay that has not ended where its execution has: it goes as far as it can without an answer."""
+"""Continues a replay past the end of its recording, as far as it can go without a response."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _WAITS_FOR: Final[dict[int, str]] = {
 
 
 def continue_past_recording(driver: ReplayDriver) -> bool:
-    """The execution has ended and its replay has not: all goes on that needs no answer. False: nothing does."""
+    """Advance every step that needs no response, after the original has ended. Return False if none can advance."""
     context, x, has_moved = driver.context, driver.x, False
     context.session.spend(0)
     for replayed in [each for each in driver.unreported.values() if not each.ends_branch]:

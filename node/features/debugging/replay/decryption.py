@@ -1,4 +1,4 @@
-"""Recorded values as the one who replays may see them: not sealed, and with their big parts."""
+"""Decrypts recorded values and loads their payloads, as far as the replaying user may see them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Encoded = TypeVar("Encoded", bytes, bytes | None)
 
 
 class RecordingDecryptor:
-    """In a bundle nothing is sealed or lies elsewhere."""
+    """Decrypts recorded values. Those from a bundle are already plain, and are returned unchanged."""
 
     def __init__(self, reader: RecordingReader) -> None:
         self._reader = reader
@@ -26,7 +26,7 @@ class RecordingDecryptor:
 
     @property
     def masks(self) -> Collection[str]:
-        """That stand in the values which it has given."""
+        """The masks that occur in the values returned so far."""
         return (
             self._reader.bundle.masked
             if isinstance(self._reader, BundleRecordingReader)
@@ -34,7 +34,7 @@ class RecordingDecryptor:
         )
 
     def value(self, value: Encoded) -> Encoded:
-        """Encoded again."""
+        """Decrypt a value and encode it again."""
         if (
             self._is_plain
             or not value
@@ -46,25 +46,25 @@ class RecordingDecryptor:
         return codec.encode(self._reader.decrypt(value))
 
     def values(self, values: dict[int, bytes]) -> dict[int, bytes]:
-        """By step."""
+        """Decrypt values that are keyed by step."""
         return values if self._is_plain else {step: self.value(value) for step, value in values.items()}
 
     def error(self, error: StepError | None) -> StepError | None:
-        """With its texts."""
+        """Decrypt an error's message and item."""
         if self._is_plain or error is None:
             return error
         text = self._reader.decrypt_text
         return replace(error, message=text(error.message), item=text(error.item))
 
     def task(self, task: Task) -> Task:
-        """With all that its steps see."""
+        """Decrypt all values that the task's steps see."""
         if self._is_plain:
             return task
         more = {name: self.value(getattr(task, name)) for name in ("state", "context", "item", "resume")}
         return replace(task, inputs=self.values(task.inputs), **more)
 
     def result(self, result: SegmentResult) -> SegmentResult:
-        """With all that it brings."""
+        """Decrypt all values in a task's result."""
         if self._is_plain:
             return result
         wait, spawn = result.wait, result.spawn

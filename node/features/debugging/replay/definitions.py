@@ -1,4 +1,4 @@
-"""The definition that a replay runs, compiled with today's code, and how it stands to one that was recorded."""
+"""Compiles the definition that a replay runs with the current code, and pairs it with a recorded definition."""
 
 from __future__ import annotations
 
@@ -33,22 +33,25 @@ from node.language.v2.plan import ITEM
 from node.language.v2.step_types import SHAPES
 
 editions_max: Final = 16
-"""Definitions that a process keeps compiled from one replay to the next; the one that was used longest ago goes."""
+"""The size of the LRU cache of compiled definitions, which is shared between replays."""
 REMOVED_PREFIX: Final = "\0"
-"""Before the id of a recorded step that the new definition has not: no step is called so."""
+"""The prefix for the ID of a recorded step that the new definition lacks. No real step ID starts with it."""
 
 
 class NotReplayed(Exception):
-    """Its text is the `why` of the verdict."""
+    """Raised when an execution cannot be replayed. The message becomes the verdict's `why`."""
 
 
 def anchor_of(segment: SegmentPlan) -> int:
-    """The step that a segment stands for: the one that waits, else its last."""
+    """Return the step that represents a segment: the one that waits, or else the last."""
     return segment.steps[0 if segment.effect == "wait" else -1]
 
 
 class DefinitionPairing:
-    """A recorded definition beside the new one. A step's *name* is its new id, or GONE and its old one."""
+    """Maps a recorded definition to the new one.
+
+    A step's *name* is its new ID, or `REMOVED_PREFIX` followed by its old ID.
+    """
 
     def __init__(self, old: Plan, program: Program, new: Plan) -> None:
         control = program.plan
@@ -75,11 +78,11 @@ class DefinitionPairing:
             (was, step) for was, step in pairs if old.level == new.level and self._is_unchanged(was, step)
         ]
         self.unchanged = frozenset([step.index for _, step in same])
-        """New steps that say what they said."""
+        """The steps of the new definition whose type, sources and settings are unchanged."""
         self.equivalent = frozenset(
             [step.index for was, step in same if _signature(old, was) == _signature(new, step)]
         )
-        """Those of them that ask the same if they see the same."""
+        """The unchanged steps that also send the same request for the same inputs."""
         self.has_same_inputs = old.level == new.level and repr(old.definition.inputs) == repr(
             new.definition.inputs
         )
@@ -87,7 +90,7 @@ class DefinitionPairing:
         self.segments = {
             each.index: by_steps[each.steps].index for each in new.segments if each.steps in by_steps
         }
-        """New -> old, of those with the same steps."""
+        """Maps new segments to the old segments that have the same steps."""
         policies = {name: each.policy for name, each in zip(self.anchors, control.segments, strict=True)}
         self.same_policies = frozenset(
             [
@@ -104,9 +107,11 @@ class DefinitionPairing:
         self._reordered: dict[tuple[int, int], list[tuple[int, bool]]] = {}
 
     def reordered(self, was: int, step: int, program: Program) -> list[tuple[int, bool]]:
-        """Old steps that one which asks would not come after (False), and waits that it would come after (True).
+        """Return the old steps that a step with an effect no longer follows (False), and waits it newly follows (True).
 
-        `was`, `step`: its old and its new number. `program`: the new one. A read counts only before a write."""
+        `was` and `step` are its old and new numbers, and `program` is the new program. A read matters only before a
+        write.
+        """
         if self.has_same_layout:
             return []
         if (was, step) not in self._reordered:
@@ -154,19 +159,19 @@ def _layout(plan: Plan | ControlPlan) -> object:
 
 @dataclass(eq=False)
 class ReplayDefinition:
-    """`functions`: the names of those whose code is here."""
+    """A definition compiled for replay. `functions` names the Python steps whose code is available."""
 
     plan: Plan
     settings: Settings
     functions: frozenset[str]
-    key_objects: object  # keeps alive what it is found by
+    key_objects: object  # keeps alive the objects whose `id()` is in the cache key
     pairings: dict[bytes, DefinitionPairing] = field(default_factory=dict)
     instrumented: Plan | None = None  # see tasks.py
     instrumented_with_masks: Plan | None = None
 
     @cached_property
     def compiled(self) -> CompiledDefinition:
-        """For `InProcess`."""
+        """The definition in the form that `InProcessEngine` takes."""
         plan, control = self.plan, self.program.plan
         return CompiledDefinition(
             plan.hash, plan.definition.canonical, control, encode(control), plan.workflow_id
@@ -174,17 +179,17 @@ class ReplayDefinition:
 
     @cached_property
     def program(self) -> Program:
-        """For the run rule."""
+        """The definition in the form that the run rule takes."""
         return Program(self.plan.control())
 
     @cached_property
     def numbers(self) -> dict[str, int]:
-        """Of steps, by id."""
+        """The step numbers by step ID."""
         return {step.id: step.index for step in self.plan.steps}
 
     @cached_property
     def python(self) -> list[str]:
-        """By step: its function; "" for a built-in one."""
+        """The Python function name of each step, or "" for a built-in step."""
         return [python_name(step.step, self.plan.level) for step in self.plan.steps]
 
     @cached_property
@@ -199,12 +204,12 @@ class ReplayDefinition:
 
     @cached_property
     def steps_without_code(self) -> frozenset[int]:
-        """Steps that only compute, and whose code is not here."""
+        """The pure steps whose code is not available."""
         steps = [at for at, name in enumerate(self.python) if name and name not in self.functions]
         return frozenset(steps) - self.effect_steps
 
     def pairing(self, old: Plan, program: Program) -> DefinitionPairing:
-        """With a definition that its execution has had."""
+        """Return the pairing with a definition that the execution has used."""
         found = self.pairings.get(old.hash)
         if found is None or found.program.plan != program.plan:
             if len(self.pairings) >= editions_max:
@@ -223,7 +228,7 @@ def compile_replay_definition(
     language: LanguageEnvironment | None,
     step_types: Mapping[str, StepType],
 ) -> ReplayDefinition:
-    """`old`, `control`: what the execution has run by. Raises NotReplayed."""
+    """Compile and cache a definition. `old` and `control` are the recorded plans. Raises `NotReplayed`."""
     key = payload, id(old), *map(id, step_types.values())
     definition = _definitions.pop(key, None)
     if definition is None:

@@ -1,7 +1,8 @@
-"""The world of one execution's replay: the turns of its recording come in their order, each at its moment.
+"""Drives the replay of one execution by applying the recorded turns in order, each at its recorded time.
 
-A task runs as soon as it is ready, and is reported in the turn that has reported its steps; at once, if there is none
-or that is past. A timer that is set as it was then rings in its turn, any other when it is due.
+A task runs as soon as it is ready. It is reported in the turn that originally reported its steps, or immediately if
+there is no such turn or it has passed. A timer that matches the recording fires in its recorded turn. Any other timer
+fires when it is due.
 """
 
 from __future__ import annotations
@@ -42,9 +43,9 @@ LocatedAttempt = tuple[Execution, Program, Scope, Attempt]
 
 
 class ReplayEnd(NamedTuple):
-    """How the replay of a child has, the first time."""
+    """How a replayed execution first ended, before any retry."""
 
-    outcome: bytes | None  # None: it has not
+    outcome: bytes | None  # None if it has not ended
     at: float
     differs: bool
     last: tuple[bytes | None, float] = (
@@ -54,12 +55,15 @@ class ReplayEnd(NamedTuple):
 
     @property
     def ended_naturally(self) -> bool:
-        """It has ended, and not because somebody has ended it."""
+        """Whether it completed or failed, as opposed to being cancelled or terminated."""
         return self.outcome is not None and codec.decode(self.outcome)["status"] in ("completed", "failed")
 
 
 class ReplayDriver:
-    """Clock, world and shared tables of an `InProcess`. `child`: replays one; None if that cannot be done."""
+    """Acts as the clock, world and shared tables of an `InProcessEngine` engine.
+
+    The callback `child` replays a child execution, and returns None if that is not possible.
+    """
 
     x: Execution
 
@@ -69,7 +73,7 @@ class ReplayDriver:
         self.context = context
         self.has_started = True
         self.ended_branches: dict[StepInRound, ReplayedTask | None] = {}
-        """Where branches have."""
+        """The steps at which branches of the replay have ended."""
         self._start, self._child = start, child
         self._turns = context.recording.timeline.turns
         self._next = (start or 0) + 1
@@ -82,15 +86,16 @@ class ReplayDriver:
             world=self,
         )
         self._table_responses: TableResponses = {}
-        self._is_on_time = True  # what is being done was done at this very moment
+        self._is_on_time = True  # the current action happens at its recorded time
         self._last_replayed: ReplayedTask | None = None
-        self.unreported: dict[AttemptKey, ReplayedTask] = {}  # not reported yet
+        self.unreported: dict[AttemptKey, ReplayedTask] = {}
         self._waiting: dict[int, list[ReplayedTask]] = {}
         self._due: deque[ReplayedTask] = deque()
         self.stopped: dict[AttemptKey, None] = {}
         self._deferred_turns: list[int] = []
         self.timers: dict[TimerSet, None] = {}
-        self._own_timers: list[tuple[float, int, TimerSet | StepInRound]] = []  # or the end of a child
+        # also holds the ends of children
+        self._own_timers: list[tuple[float, int, TimerSet | StepInRound]] = []
         self.children: dict[StepInRound, ReplayEnd | None] = {}
         self._numbers = count(1 << 40)
         self.moves: list[NumberedEvent] = []
@@ -102,7 +107,7 @@ class ReplayDriver:
         self._replayed_children: dict[str, ReplayEnd | None] = {}
 
     def run(self) -> ReplayEnd:
-        """Raises NotReplayed."""
+        """Run the replay. Raises `NotReplayed`."""
         context, findings = self.context, self.context.session.findings
         findings_before, start = len(findings), self._start or 0
         context.now, context.position = self._turns[start].move.at, (start, LATER)
@@ -119,10 +124,10 @@ class ReplayDriver:
             report_different_end(context, self.x, is_explained=len(findings) > findings_before)
         return ReplayEnd(*self._first_end, len(findings) > findings_before, self._last_end)
 
-    # --- what it is handed as
+    # --- interfaces used by the engine
 
     def wall(self) -> float:
-        """See Clock."""
+        """Return the simulated time (see `Clock`)."""
         return self.context.now
 
     monotonic = wall
@@ -132,7 +137,7 @@ class ReplayDriver:
         return self._last_replayed.result
 
     def answer(self, about: m.LookupKind, segment: int, path: Path) -> Any:
-        """See Tables."""
+        """Return a shared table's recorded response, or a default (see `SharedTables`)."""
         if not self._table_responses and about not in (
             m.LookupKind.CHANCE,
             m.LookupKind.LETTER,
@@ -160,7 +165,7 @@ class ReplayDriver:
         return {m.LookupKind.CHANCE: 0.5, m.LookupKind.LETTER: next(self._numbers)}.get(about)
 
     def note(self, fx: Effects) -> None:
-        """See World."""
+        """Track the moves, timers, cancellations and ends in the engine's effects (see `World`)."""
         self.moves += fx.moves
         if fx.touched:
             self.x = fx.touched[-1]
@@ -180,7 +185,7 @@ class ReplayDriver:
                 self._first_end = self._last_end
 
     def take(self, task: Task, result: SegmentResult) -> None:
-        """See World."""
+        """Queue a finished task until the turn in which it is reported (see `World`)."""
         replayed = self._last_replayed
         assert replayed is not None
         self.unreported[replayed.key] = replayed
@@ -198,7 +203,7 @@ class ReplayDriver:
             self._waiting.setdefault(report.turn, []).append(replayed)
 
     def move_on(self) -> bool:
-        """See World."""
+        """Perform the next action, and return False if there is none (see `World`)."""
         context = self.context
         self._table_responses, self._is_on_time = {}, False
         if self._due:
@@ -220,14 +225,14 @@ class ReplayDriver:
     def _next_turn_time(self) -> float:
         return self._turns[min(self._next, len(self._turns) - 1)].move.at
 
-    # --- for the modules beside this one
+    # --- used by the other replay modules
 
     def apply_command(self, command: Command) -> object:
-        """Its answer."""
+        """Apply a command to the engine and return its response."""
         return self._engine.apply_commands(command).answers[0]
 
     def find(self, place: StepInRound, *stages: Stage) -> LocatedAttempt | None:
-        """The attempt of a step, if it has one, and at one of these stages."""
+        """Return the step's current attempt, if it has one. If `stages` are given, it must be in one of them."""
         step, x, program = self.context.numbers.get(place[0]), self.x, self.context.definition.program
         if step is None or x.status:
             return None
@@ -239,16 +244,16 @@ class ReplayDriver:
         return x, program, scope, attempt
 
     def schedule_at(self, due: float, what: TimerSet | StepInRound) -> None:
-        """No turn will: a timer, or the end of a step's child."""
+        """Schedule a timer, or the end of a step's child, that no recorded turn will trigger."""
         heapq.heappush(self._own_timers, (due, next(self._numbers), what))
 
     def has_own_timer(self, segment: int, path: Path) -> bool:
-        """One that is not set as it was then."""
+        """Return whether the segment has a timer that differs from the recording."""
         keys = [each.key for *_, each in self._own_timers if isinstance(each, TimerSet)]
         return any((key.segment, key.path) == (segment, path) for key in keys)
 
     def end_branch(self, place: StepInRound, text: str = "") -> None:
-        """`text` "": it is told already."""
+        """End a branch, and report `text` as a difference. An empty `text` means that it is already reported."""
         self.ended_branches.setdefault(place, None)
         if text:
             self.context.report_difference(
@@ -256,7 +261,7 @@ class ReplayDriver:
             )
 
     def end_child(self, place: StepInRound, recorded: bytes | None) -> bool:
-        """The step gets how its child has ended: as it did, unless the child's replay differs."""
+        """Give the step its child's outcome: the recorded one, unless the child's replay differs."""
         found = self.find(place, Stage.CHILD)
         if found is None:
             return place in self.children
@@ -276,7 +281,7 @@ class ReplayDriver:
         self.apply_command(CallbackCommand(go_on))
         return True
 
-    # --- what comes next
+    # --- next action
 
     def _take_turn(self, number: int) -> None:
         context, at = self.context, self._turns[number].move.at
@@ -296,7 +301,9 @@ class ReplayDriver:
             self._deferred_turns.append(number)
 
     def _skip_undispatched(self, report: RecordedAttempt) -> None:
-        """It was not handed out then; here it may have been ready for no time at all."""
+        """Withdraw a task that was never dispatched originally. In the replay it may have been ready for an
+        instant.
+        """
         found = self.find((report.pairing.anchors[report.task.segment], report.task.path), Stage.ACTIVE)
         key = found and (self.x.id, found[3].segment, found[2].path, found[3].number)
         if key and key in self.stopped and key not in self.unreported:
@@ -314,12 +321,12 @@ class ReplayDriver:
         return False
 
     def is_active(self, key: AttemptKey) -> bool:
-        """Whether a report of this attempt would count."""
+        """Return whether the engine would accept a report of this attempt."""
         found = self.find(self.context.place_of(key[1], key[2]), Stage.ACTIVE)
         return found is not None and found[3].number == key[3]
 
     def _withdraw(self) -> bool:
-        """An attempt that is to be stopped, and of which no turn will tell."""
+        """Withdraw one attempt that must stop and that no later turn reports. Return whether there was one."""
         for key in list(self.stopped):
             if not self.is_active(key):
                 del self.stopped[key]
@@ -365,7 +372,7 @@ class ReplayDriver:
                 self._note_wait(context.place_of(key[1], key[2]), replayed.result.wait.name or "")
 
     def run_again(self, replayed: ReplayedTask) -> None:
-        """It has not run then, or not to its end, and would."""
+        """Run a task that originally did not start or finish, but now would."""
         self._last_replayed = replay_task(self.context, replayed.task)
         self.take(replayed.task, self._last_replayed.result)
 
@@ -407,7 +414,7 @@ class ReplayDriver:
                 and due > self._next_turn_time()
                 and (c.TimerFired, place) not in context.recording.last_turns
             ):
-                return  # what would have come by then, nobody knows
+                return  # it is unknown what would have arrived by then
         if 0 < x.deadline <= due and not self.ended_branches:
             context.now = max(context.now, x.deadline)
             self.apply_command(c.TimerFired(x.id, -1, (), 0))

@@ -1,4 +1,7 @@
-"""A step that reads, writes or waits: it gets the answer of then if it asks the same, and never an invented one."""
+"""Replays steps that read, write or wait.
+
+Such a step gets its recorded response if it sends the same request. A response is never invented.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +24,13 @@ from node.language.values import Value
 
 _SAME_REQUEST: Final = RequestComparison(True)
 _TIMED_OUT: Final = "context deadline exceeded"
-"""In the failure of a request whose own time was over."""
+"""The text in the error of an HTTP request that timed out."""
 
 
 def replay_step(
     task_context: ReplayTaskContext, step: StepPlan, inputs: Sequence[Value], state: RunState
 ) -> Outcome:
-    """Its result, or what it waits for. Raises StepFailed."""
+    """Replay any step, and return its result or its wait. Raises `StepFailed`."""
     context, definition = task_context.context, task_context.context.definition
     if context.overrides and context.overrides.apply(step, task_context.task.path, state):
         inputs, task_context.exact = step.inputs_of(step.sources, state.results) or inputs, None
@@ -90,7 +93,7 @@ def _replay_effect(
 def _report_hidden_differences(
     task_context: ReplayTaskContext, step: StepPlan, visit: StepVisit, request: ExternalStepRequest | None
 ) -> None:
-    """What two questions that are alike do not show."""
+    """Report differences that equal requests do not reveal: redacted inputs and a changed step order."""
     pairing = visit.report.pairing
     is_changed = step.index not in pairing.unchanged
     lacks_secret = request is not None and request.failure is not None and visit.kind in ("gave", "waits")
@@ -158,7 +161,7 @@ def _visits_of(task_context: ReplayTaskContext, step: StepPlan) -> Sequence[Step
 def _run_wait(
     task_context: ReplayTaskContext, step: StepPlan, inputs: Sequence[Value], state: RunState
 ) -> Outcome:
-    """By its own words."""
+    """Run the step's wait as the new definition specifies it."""
     assert step.step_type is not None
     assert step.step_type.wait is not None
     try:
@@ -199,7 +202,7 @@ def _handle_unrecorded(
 def _match_by_request(
     task_context: ReplayTaskContext, step: StepPlan, request: ExternalStepRequest, state: RunState
 ) -> StepVisit | None:
-    """Of a step that is renamed and has moved: one that is gone has asked the same."""
+    """Match a renamed and moved step to a removed step that sent the same request."""
     context, path = task_context.context, task_context.task.path
     if step.id in context.pairing.pairs.old_ids or context.names[step.index] != step.id:
         return None
@@ -219,7 +222,7 @@ def _match_by_request(
 
 
 def _mock_or_halt(task_context: ReplayTaskContext, step: StepPlan, why: str) -> Value:
-    """Somebody's answer; else its branch ends here."""
+    """Return the user's mock response for the step. Without one, end its branch."""
     given = {
         each.path: each.value for each in task_context.context.session.change.answers if each.step == step.id
     }

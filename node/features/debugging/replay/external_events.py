@@ -1,4 +1,4 @@
-"""What has come to an execution from outside, done again to its replay: signals, operators, slots, ends."""
+"""Re-applies recorded external events to a replay: signals, operator actions, granted slots and cancellations."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ if TYPE_CHECKING:
 
 
 def apply_external_event(driver: ReplayDriver, number: int) -> bool:
-    """A turn that is no report. False: the replay is not there yet; it is asked again after each thing that it does."""
+    """Apply a turn that is not a task report.
+
+    Return False if the replay is not ready for it. The driver then tries again after each action.
+    """
     turn = driver.context.recording.timeline.turns[number]
     move = turn.move
     what: Any = move.command if isinstance(move, m.CommandApplied) else move
@@ -87,7 +90,7 @@ def _may_be_retried(x: Execution) -> bool:
 
 
 def release_waiting_step(driver: ReplayDriver, place: StepInRound, stage: Stage) -> bool:
-    """A step that waits for a slot, a grant, or a breaker."""
+    """Release a step that waits for a slot, a grant or a circuit breaker. Return False if it is not waiting."""
     found = driver.find(place, stage)
     if found is None:
         return False
@@ -101,7 +104,7 @@ def release_waiting_step(driver: ReplayDriver, place: StepInRound, stage: Stage)
 
 
 def _timer(driver: ReplayDriver, fired: c.TimerFired, anchors: list[str]) -> None:
-    """The rule itself passes over one that is not due."""
+    """Fire a recorded timer. The run rule ignores a timer that is not due."""
     if fired.segment < 0:
         driver.apply_command(fired)
     elif (found := driver.find((anchors[fired.segment], fired.path))) is not None:
@@ -111,7 +114,7 @@ def _timer(driver: ReplayDriver, fired: c.TimerFired, anchors: list[str]) -> Non
 
 
 def _extend_deadline(driver: ReplayDriver, original: Execution) -> None:
-    """The time limit has stood still while a step was held at a breakpoint."""
+    """Extend the execution's deadline by the time that a step was paused at a breakpoint."""
     if 0 < driver.x.deadline < original.deadline:
         driver.apply_command(CallbackCommand(lambda t: startup.restore_deadline(t, driver.x, original)))
 
@@ -119,7 +122,7 @@ def _extend_deadline(driver: ReplayDriver, original: Execution) -> None:
 def _resume_from_breakpoint(
     driver: ReplayDriver, what: Continue | m.BreakpointEnded, anchors: list[str]
 ) -> None:
-    """A replay has no holds but those that it has begun with, behind a migration."""
+    """Resume a paused step. A replay has paused steps only if it started with them, after a migration."""
     if isinstance(what, Continue):
         driver.apply_command(replace(what, input=driver.context.session.decryptor.value(what.input)))
     elif (found := driver.find((anchors[what.segment], what.path), Stage.BREAKPOINT)) is not None:
@@ -139,7 +142,7 @@ def _signal(driver: ReplayDriver, number: int, signal: c.Signal) -> bool:
         if found is not None and found[3].stage == Stage.SIGNAL:
             to = found[3].segment, place[1], found[3].number
         elif next_visit is not None and (next_visit.report.turn < number or place in driver.ended_branches):
-            return False  # it is for that round alone
+            return False  # the signal is addressed to that round only
     payload, name = context.session.decryptor.value(signal.payload), signal_name(pairing, signal.name)
     again = replace(
         signal, name=name, payload=payload, to=to, segments=None, migrations=times_migrated(driver.x)
@@ -196,7 +199,7 @@ def _apply_operator_command(driver: ReplayDriver, place: StepInRound, command: C
 
 
 def _image(driver: ReplayDriver, number: int, turn: TimelineTurn) -> bool:
-    """What was done without a move is told by the entries that it has made."""
+    """Re-apply an operation that was recorded as a snapshot, inferring it from its journal entries."""
     context, timeline = driver.context, driver.context.recording.timeline
     entries = timeline.record.journal[timeline.turns[number - 1].entries : turn.entries]
     done = {
@@ -257,7 +260,7 @@ def _continue_as_child(t: Transition, ended: Execution, parent_id: str) -> None:
 
 
 def _admit_retried(driver: ReplayDriver, original: Execution) -> None:
-    """Give a retried execution that waits for its limits the time limit that it had, and admit it if `then` was."""
+    """Restore the time limit of a retried execution that waits for its limits, and admit it if `original` was."""
     x = driver.x
 
     def admit(t: Transition) -> None:
@@ -271,7 +274,7 @@ def _admit_retried(driver: ReplayDriver, original: Execution) -> None:
 
 
 def _end(t: Transition, driver: ReplayDriver, original: Execution, status: str, entries: list[Any]) -> None:
-    """By its parent, by who has taken its slot, by an erasure."""
+    """End the execution as its parent, an execution that took its slot, or an erasure originally did."""
     x, program = driver.x, driver.context.definition.program
     error = driver.context.session.decryptor.error(original.error)
     t.touch(x)

@@ -1,4 +1,4 @@
-"""The differences of a replay, and of those of its children, in the order in which they come about. Pure."""
+"""Collects the differences of a replay and its children, in the order in which they occur. Pure."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from node.features.debugging.replay.verdicts import DifferenceKind, ReplayDifference, VerdictOutcome
 
 differences_max: Final = 100
-"""In a verdict; the others are counted."""
+"""The most differences listed in a verdict. The rest are only counted."""
 DIFFERENT_END_TEXT: Final = "the execution would end otherwise"
 LATER: Final = 1 << 30
 Position = tuple[int, ...]
-"""(turn, number of the step) in the recording; in a child behind the position of its start."""
+"""A (turn, step number) pair in the recording. In a child, it is prefixed by the position of the child's start."""
 
 _OUTCOMES: Final[dict[DifferenceKind, VerdictOutcome]] = {
     "effect_in_pure_step": "effect_in_pure_step",
@@ -25,11 +25,11 @@ _OUTCOMES: Final[dict[DifferenceKind, VerdictOutcome]] = {
     "other_result": "other_result",
     "stand_ins_decide": "stand_ins_decide",
 }
-"""The gravest first."""
+"""The outcome for each kind of difference, most severe first."""
 
 
 class ReplayFindings:
-    """A step is told once for each round and kind, however often it is tried."""
+    """The differences found so far. A step is reported once per round and kind, however often it is retried."""
 
     def __init__(self) -> None:
         self.renamed: dict[str, str] = {}
@@ -65,7 +65,7 @@ class ReplayFindings:
             self._entries = sorted(self._entries)[:differences_max]
 
     def differences(self) -> tuple[ReplayDifference, ...]:
-        """What follows where stand-ins have decided is no surer than that."""
+        """Return the differences in order. Those that depend on an inconclusive one become inconclusive too."""
         return tuple(
             [
                 each
@@ -76,7 +76,7 @@ class ReplayFindings:
         )
 
     def outcome(self) -> VerdictOutcome:
-        """By the gravest difference."""
+        """Return the outcome of the most severe difference."""
         kinds = [
             kind
             for kind in _OUTCOMES

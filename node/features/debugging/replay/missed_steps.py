@@ -1,4 +1,4 @@
-"""When a replay is over: what the execution has done, and the replay has not. Pure."""
+"""Reports, at the end of a replay, what the original execution did and the replay did not. Pure."""
 
 from __future__ import annotations
 
@@ -24,8 +24,11 @@ from node.language.values import Value
 def report_missed_steps(
     context: ReplayContext, ended: Collection[StepInRound], rounds: Collection[Path], read: Mapping[str, int]
 ) -> None:
-    """`ended`: where branches have; of what lies behind these nothing is known. `rounds`: those that the replay had.
-    `read`: how many signals of each name its steps have got."""
+    """Report the recorded steps that did not run, and the signals that were not read.
+
+    `ended` lists the steps at which branches ended. Nothing is known downstream of them. `rounds` lists the rounds of
+    the replay. `read` counts the signals that its steps received, by name.
+    """
     program = context.definition.program
     downstream, enclosing = _downstream(
         program, [program.segment_of(context.numbers[name]) for name, _ in ended]
@@ -55,7 +58,7 @@ def report_missed_steps(
 
 
 def signals_read(visits: list[StepVisit]) -> list[tuple[str, StepVisit]]:
-    """By one step in one round, with their names."""
+    """Return the name and visit of each signal that one step read in one round."""
     found = []
     for before, visit in pairwise(visits):
         wait, resume = before.report.result.wait, visit.report.task.resume
@@ -104,7 +107,7 @@ def _report(
 
 
 def _downstream(program: Program, segments: list[int]) -> tuple[set[int], set[int]]:
-    """(segments that wait for one of these, the bodies that these lie in)."""
+    """Return the segments that depend on these segments, and the loop bodies that enclose them."""
     downstream, enclosing, pending = set(segments), set(), list(segments)
     for segment in segments:
         while scope := program.scope_of[segment]:
@@ -132,7 +135,10 @@ def _is_inside(program: Program, segment: int, bodies: Collection[int]) -> bool:
 
 
 def report_different_end(context: ReplayContext, x: Execution, *, is_explained: bool) -> None:
-    """Of one whose branches have all gone on. `is_explained`: differences of its steps have been told."""
+    """Report if the replay ends differently from the original. Call this only if no branch ended early.
+
+    `is_explained` means that step differences have already been reported.
+    """
     record, program = context.record, context.definition.program
     if not record.status and not x.status:
         return

@@ -1,4 +1,4 @@
-"""What comes of running one step, now or as it was defined then, and where two such outcomes differ."""
+"""Runs one step with its new or recorded definition, and compares two outcomes."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from node.language.values import Value
 
 T = TypeVar("T")
 Outcome = Value | StepFailed | Suspend | None
-"""A result; a failure; a loop's wish for rounds."""
+"""A result, a failure, or a loop's request for rounds."""
 
 
 class RecordedStepCall(NamedTuple):
-    """A step of then, about to run."""
+    """A recorded step with the inputs and state that it had just before it ran."""
 
     step: StepPlan
     inputs: Sequence[Value]
@@ -38,7 +38,7 @@ class RecordedStepCall(NamedTuple):
 
 
 def run_synchronously(running: Coroutine[Any, Any, T]) -> T:
-    """The result of one that waits for nothing."""
+    """Return the result of a coroutine that never suspends."""
     try:
         running.send(None)
     except StopIteration as stop:
@@ -51,7 +51,7 @@ def run_synchronously(running: Coroutine[Any, Any, T]) -> T:
 def run_step(
     step: StepPlan, inputs: Sequence[Value], state: RunState, services: Services, *, is_python: bool = False
 ) -> Outcome:
-    """Of one that only computes, of a loop, or of one whose wait is over."""
+    """Run a pure step, a loop, or a step whose wait is over."""
     step_type = step.step_type
     assert step_type is not None, "one without a type is answered"
     try:
@@ -64,7 +64,7 @@ def run_step(
 
 
 def start_loop(step: StepPlan, inputs: Sequence[Value], state: RunState, services: Services) -> Outcome:
-    """Its first rounds, or its result if it has none."""
+    """Return a loop's request for its first rounds, or its result if it has no rounds."""
     assert step.step_type is not None
     assert step.step_type.wait is not None
     try:
@@ -76,7 +76,7 @@ def start_loop(step: StepPlan, inputs: Sequence[Value], state: RunState, service
 
 
 def _run_in_new_loop(running: Coroutine[Any, Any, Value]) -> Value:
-    """A user's function gets an event loop of its own, in real time."""
+    """Run a user's async function on its own event loop, in real time."""
     try:
         asyncio.get_running_loop()
     except RuntimeError:
@@ -88,7 +88,7 @@ def _run_in_new_loop(running: Coroutine[Any, Any, Value]) -> Value:
 
 
 def failure_of(error: StepError, retry_after_s: int = 0) -> StepFailed:
-    """As its step has raised it."""
+    """Convert a recorded error back to the exception that its step raised."""
     text = error.message.removeprefix(f"error executing node {error.node}: ")
     return StepFailed(
         text,
@@ -101,7 +101,7 @@ def failure_of(error: StepError, retry_after_s: int = 0) -> StepFailed:
 
 
 def recorded_outcome(visit: StepVisit) -> Outcome:
-    """Of one that has given, failed, or asked for rounds."""
+    """Return the outcome of a visit that produced a result, failed or requested rounds."""
     result = visit.report.result
     if visit.kind == "failed":
         assert result.error is not None
@@ -124,9 +124,11 @@ def recorded_outcome(visit: StepVisit) -> Outcome:
 def rebuild_recorded_call(
     visit: StepVisit, services: Services, known: Mapping[str, Value], masks: Collection[str]
 ) -> RecordedStepCall:
-    """`known`: results of the replay, for functions before it whose own were lost with their task.
+    """Rebuild the inputs and state that a recorded step had.
 
-    Raises StepFailed where the task has not come so far."""
+    `known` holds the replay's results. They are used for earlier functions whose results were lost with their task.
+    Raises `StepFailed` if the task did not reach the step.
+    """
     report = visit.report
     plan, names = report.pairing.old, report.pairing.names
     state = initial_task_state(*make_runnable(masks, plan, plan, report.task))
@@ -156,14 +158,14 @@ def rebuild_recorded_call(
 
 
 def _edit(plan: Plan, source: int, edited: bytes, state: RunState) -> None:
-    """`source` -1: the item."""
+    """Replace the result of `source` with an edited value. A `source` of -1 means the loop item."""
     value = state.results[plan.steps[source].id if source >= 0 else ITEM] = codec.decode(edited)
     if source < 0 and state.loop is not None:
         state.loop["item"] = value
 
 
 def apply_shared_write(step: StepPlan, result: Value, state: RunState) -> None:
-    """What steps share is as this result of the step says."""
+    """Apply the shared-state change that the step's result describes."""
     for name, value in (values_set_by(SharedStateWrite(None, None, step.type), result) or {}).items():
         if step.type == "variable":
             state.variables[name] = value
@@ -174,7 +176,7 @@ def apply_shared_write(step: StepPlan, result: Value, state: RunState) -> None:
 
 
 def routing_key(outcome: Outcome) -> object:
-    """What of it decides how the execution goes on."""
+    """Return the part of an outcome that determines how the execution continues."""
     if isinstance(outcome, StepFailed):
         return StepFailed
     if isinstance(outcome, Suspend):
@@ -185,7 +187,7 @@ def routing_key(outcome: Outcome) -> object:
 def diff_outcomes(
     was: Outcome, would_be: Outcome, renamed: Mapping[str, str], most: int = fields_max
 ) -> ValueDiff:
-    """False where they are the same."""
+    """Return the differences between two outcomes. The result is falsy if they are equal."""
     (old_kind, old), (new_kind, new) = _comparable(was), _comparable(would_be)
     if old_kind != new_kind:
         gone = FieldDifference(place=old_kind, was=preview_value(old), only="was")

@@ -1,4 +1,4 @@
-"""Values that somebody has changed in a debugger: each holds from its step on. Pure."""
+"""Applies values that a user changed in a debugger, each from its step onward. Pure."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from node.language.values import Value
 
 
 class OverrideTracker:
-    """Of one execution."""
+    """Tracks the overrides of one execution."""
 
     def __init__(self, overrides: Sequence[ValueOverride], program: Program) -> None:
         self._pending = [each for each in overrides if each.what != "result"]
         self.results = {(each.step, each.path): each.value for each in overrides if each.what == "result"}
-        """Encoded, by step and round."""
+        """The encoded result overrides, by step and round."""
         self._active: list[ValueOverride] = []
         self._program = program
 
@@ -27,7 +27,7 @@ class OverrideTracker:
         return bool(self._pending or self._active or self.results)
 
     def apply(self, step: StepPlan, path: tuple[int, ...], state: RunState) -> bool:
-        """Before a step runs. Whether it may see any."""
+        """Apply the overrides to `state` before a step runs. Return whether any are active."""
         self._active += [each for each in self._pending if (each.step, each.path) == (step.id, path)]
         self._pending = [each for each in self._pending if (each.step, each.path) != (step.id, path)]
         for each in self._active:
@@ -46,7 +46,7 @@ class OverrideTracker:
         return bool(self._active)
 
     def note_result(self, step: StepPlan, result: Value) -> None:
-        """A variable that a step has set is that step's again."""
+        """Drop the override of a variable when a step sets that variable."""
         if step.type == "variable" and type(result) is dict and result.get("operation") == "set":
             name = result.get("var_name")
             self._active = [each for each in self._active if (each.what, each.name) != ("variables", name)]
@@ -65,7 +65,7 @@ class OverrideTracker:
                 state.results[ITEM] = value
 
     def _depth(self, id: str) -> int:
-        """In how many loops a step lies."""
+        """Return the number of loops that enclose a step."""
         program = self._program
         if id not in program.plan.step_ids:
             return 0

@@ -1,4 +1,4 @@
-"""A step that only computes: it runs with today's code, and what it gives is held against what it gave."""
+"""Replays pure steps: runs them with the current code and compares their outcomes with the recording."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from node.language.steps.base import RunState, Suspend
 from node.language.values import Value
 
 _CLOCK_SHIFTS_S: Final = (-61.137, -0.413, 2.259, -3607.771)
-"""Of the clock, to find out what of a function's result depends on it."""
+"""The clock offsets used to find which parts of a function's result depend on the time."""
 
 
 def replay_pure_step(
@@ -29,7 +29,7 @@ def replay_pure_step(
     state: RunState,
     visit: StepVisit | None,
 ) -> Outcome:
-    """What the replay goes on with."""
+    """Run a pure step, report any differences, and return the outcome that the replay continues with."""
     is_python = bool(task_context.context.definition.python[step.index])
     task_context.check_masks(step, state, visit)
     if visit is not None and visit.is_interrupted and task_context.repeats_interruption(step, visit):
@@ -79,7 +79,9 @@ def _compare_with_recording(
     *,
     is_inexact: bool,
 ) -> Outcome:
-    """`is_unsure`: the step has read what the recording has not exactly."""
+    """Compare an outcome with the recorded one. `is_inexact` means the step read a value that is not
+    recorded exactly.
+    """
     function, error = task_context.context.definition.python[step.index], visit.report.result.error
     if visit.kind == "unknown":
         if visit.is_interrupted and error is not None:
@@ -92,7 +94,7 @@ def _compare_with_recording(
     was = recorded_outcome(visit)
     found = _diff(visit, was, got)
     is_as_recorded = task_context.exact is not None and step.index in visit.report.pairing.unchanged
-    if not found and is_inexact and is_as_recorded:  # it may quote a time: the `until` of a delay
+    if not found and is_inexact and is_as_recorded:  # it may quote a time, such as the `until` of a delay
         return task_context.use_recorded(step, visit, was, state, got)
     if not found:
         task_context.exact = None if visit.kind == "gave" else task_context.exact
@@ -145,7 +147,7 @@ def _clock_independent_diff(
     was: Outcome,
     got: Outcome,
 ) -> ValueDiff:
-    """Where a function gives something else whatever the time; nowhere if it has read other stand-ins too."""
+    """Return the differences that do not depend on the clock, or none if the function also read placeholders."""
     if (
         task_context.used_placeholder
         or task_context.is_redacted
@@ -173,12 +175,12 @@ def _clock_independent_diff(
 
 
 def _path_prefixes(place: str) -> list[str]:
-    """Itself, and those that it lies in."""
+    """Return a field path and all paths that contain it."""
     return ["", *[place[:at] for at, char in enumerate(place) if char in ".["], place]
 
 
 def _control_run(task_context: ReplayTaskContext, visit: StepVisit, state: RunState) -> Outcome:
-    """What the step of then gives here: with the values of then, but with this clock, these masks and links."""
+    """Run the old step on the recorded values, but with the replay's clock, masks and signed links."""
 
     def run(step: StepPlan, inputs: Sequence[Value], then: RunState) -> Outcome:
         old = visit.report.pairing.old
@@ -194,7 +196,7 @@ def _recorded_step(visit: StepVisit) -> StepPlan:
 
 
 def _had_effect(task_context: ReplayTaskContext, step: StepPlan, visit: StepVisit) -> bool:
-    """In its place stood a step of another type, which has read, written or waited."""
+    """Return whether the step replaces one of another type that read, wrote or waited."""
     pairing = visit.report.pairing
     if step.index in pairing.unchanged or step.index in task_context.context.definition.effect_steps:
         return False

@@ -1,7 +1,7 @@
-"""Where a value only quotes its workflow: a condition's result has the text of the condition, an error a step's id.
+"""Recognizes fields that only quote the workflow, such as a condition's text or the step ID in an error. Pure.
 
-That is no difference of what an execution does. Such fields are known by the objects that they stand in, since results
-are passed on inside of others. A step that makes something of one gives another result itself. Pure.
+A change in such a field is not a change in behaviour. The fields are recognized by the shape of their object, because
+results can be nested in other values. A step that computes something from one shows its own difference.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _RESULTS: Final = (
     ("requests_per_second", "value throttled"),
     ("requests_per_second", "value throttled delay_ms"),
 )
-"""Of built-in steps: the fields that repeat what the step says, and all the others."""
+"""The result shapes of built-in steps: the fields that repeat the step's settings, and all other fields."""
 _SETTINGS: Final = {frozenset(f"{said} {others}".split()): said.split() for said, others in _RESULTS}
 _WITH_IDS: Final = {
     "failed_step": ({"error"},),
@@ -52,7 +52,7 @@ _EXPRESSION: Final = re.compile(r" \(at character \d+ of: .{0,120}\)", re.DOTALL
 def only_quotes(
     name: str, old: Mapping[str, Value], new: Mapping[str, Value], renamed: Mapping[str, str]
 ) -> bool:
-    """Whether this field, which both objects have, can be passed over. `renamed`: new ids by the old ones."""
+    """Return whether this field of both objects can be ignored. `renamed` maps old step IDs to new ones."""
     if name not in _WITH_IDS:
         return old.keys() == new.keys() and name in _SETTINGS.get(frozenset(new), ())
     if not any(old.keys() >= shape and new.keys() >= shape for shape in _WITH_IDS[name]):
@@ -62,7 +62,7 @@ def only_quotes(
 
 
 def is_same_error(was: str, would_be: str, renamed: Mapping[str, str]) -> bool:
-    """Whether two texts are the same but for the expression that they quote, and for ids that are renamed."""
+    """Return whether two messages are equal, apart from the quoted expression and renamed step IDs."""
     if was == would_be:
         return True
     was, would_be = _EXPRESSION.sub("", was), _EXPRESSION.sub("", would_be)

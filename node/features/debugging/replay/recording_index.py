@@ -1,4 +1,4 @@
-"""A recording as a replay reads it: what each step has given, by round and try. Pure."""
+"""Indexes a recording for replay: the outcome of each step, by round and attempt. Pure."""
 
 from __future__ import annotations
 
@@ -25,12 +25,18 @@ from node.language.messages import BREAKPOINT, SegmentResult, StepError, Task, o
 
 Path = tuple[int, ...]
 StepInRound = tuple[str, Path]
-"""A step, by its name (editions.py), in a round."""
+"""A step's name (see `definitions.py`) and the path of its round."""
 TableResponses = dict[tuple[int, StepInRound], list[Any]]
-"""What shared tables have answered in one turn, by what about: the last first."""
+"""The responses of the shared tables in one turn, by subject and step. Each list is in reverse order."""
 Interruption = Literal["", "failed", "lost", "stopped", "held", "open"]
-"""What has come between a task and its result: an error from outside; a worker that was gone; the end of its execution;
-a pause or a breaker; nothing so far."""
+"""The reason why a task produced no result, or "" if it produced one.
+
+- `failed`: an error from outside the steps.
+- `lost`: its worker was lost.
+- `stopped`: its execution ended.
+- `held`: a pause or a circuit breaker.
+- `open`: it has not reported yet.
+"""
 
 _FINAL: Final = frozenset({"output_too_large", "erased", "subject_invalid", "seal_broken", "payload_lost"})
 _TRANSIENT: Final = frozenset(
@@ -48,7 +54,7 @@ _NO_RESPONSES: Final[TableResponses] = {}
 
 @dataclass(slots=True, eq=False)
 class RecordedAttempt:
-    """One attempt of a segment, and the turn that has ended it."""
+    """One attempt of a segment, and the turn that ended it."""
 
     turn: int
     at: float
@@ -63,26 +69,26 @@ class RecordedAttempt:
 
 @dataclass(slots=True, eq=False)
 class StepVisit:
-    """What a step has done in one attempt. `unknown`: its report has a fate."""
+    """The outcome of one step in one attempt. `kind` is `unknown` if the attempt was interrupted."""
 
     report: RecordedAttempt
-    step: int  # as the old plan numbers it
+    step: int  # its number in the old plan
     kind: Literal["gave", "failed", "waits", "spawns", "skipped", "unknown"]
-    is_interrupted: bool = False  # it is the step that the fate is about
+    is_interrupted: bool = False  # the interruption is attributed to this step
     is_matched: bool = False
-    edited: bytes | None = None  # its input, as somebody has given it at a breakpoint
-    is_given: bool = False  # somebody has skipped it there: the task brings its result
+    edited: bytes | None = None  # its input, if edited at a breakpoint
+    is_given: bool = False  # skipped at a breakpoint; the task carries its result
 
     @property
     def started_at(self) -> float:
-        """When it began: the time of its report, less what the task took from there on."""
+        """The step's start time: the time of its report, minus the task's duration from this step on."""
         result = self.report.result
         start, _ = result.timings.get(self.step, (None, 0))
         return self.report.at - (0.0 if start is None else duration_s(result) - start / 1e6)
 
 
 class RecordingIndex:
-    """From the turn behind `start` on."""
+    """The attempts and step visits of a recording, from the turn after `start`."""
 
     def __init__(
         self,
@@ -97,14 +103,14 @@ class RecordingIndex:
         self.reports: dict[int, RecordedAttempt] = {}
         self.visits: dict[StepInRound, list[StepVisit]] = defaultdict(list)
         self.unmatched: dict[StepInRound, deque[StepVisit]] = defaultdict(deque)
-        """Those that the replay has not met yet."""
+        """The visits that the replay has not matched yet."""
         self.dead_letters: dict[int, StepInRound] = {}
         self.last_turns: dict[tuple[type, StepInRound], int] = {}
-        """The last turn in which a timer has fired, a slot was decided, a child has ended."""
+        """The last turn in which each step's timer fired, its slot was decided, or its child ended."""
         self.has_breakpoint_pauses = False
-        """A step was held at a breakpoint."""
+        """Whether any step was paused at a breakpoint."""
         self.resume_turns: set[int] = set()
-        """Turns after which a held task has gone on: it brings what was given in them."""
+        """The turns that resumed a paused task. The task itself carries the values supplied in them."""
         self._paused: list[RecordedAttempt] = []
         self._edits: dict[StepInRound, bytes] = {}
         for number in range(start, len(timeline.turns)):
@@ -120,7 +126,7 @@ class RecordingIndex:
 
     @cached_property
     def have_run(self) -> set[str]:
-        """The names of the steps that have, in any round."""
+        """The names of the steps that ran in any round."""
         return {
             name
             for (name, _), visits in self.visits.items()
@@ -128,14 +134,14 @@ class RecordingIndex:
         }
 
     def peek(self, place: StepInRound) -> StepVisit | None:
-        """The next one that the replay has not met."""
+        """Return the step's next unmatched visit."""
         left = self.unmatched.get(place)
         while left and left[0].is_matched:
             left.popleft()
         return left[0] if left else None
 
     def table_responses(self, number: int) -> TableResponses:
-        """Anew with each call. An image has no answers, but shows what they have led to."""
+        """Return a fresh copy of a turn's table responses. For a snapshot, they are inferred from its state."""
         turn = self.timeline.turns[number]
         found = [(each.about, each.segment, each.path, each.answer) for each in turn.move.taken or ()]
         if type(turn.move) is m.RecordSnapshot:
@@ -166,9 +172,8 @@ class RecordingIndex:
             task, result = turn.ran.task, turn.ran.result
             if result.wait is not None and result.wait.kind == BREAKPOINT:
                 self.has_breakpoint_pauses = True
-                if (
-                    m.LookupKind.BREAKPOINT in answers
-                ):  # else there was no room, and the task runs again at once
+                # otherwise the pause limit was reached, and the task reruns at once
+                if m.LookupKind.BREAKPOINT in answers:
                     self._paused.append(self._add(number, pairing, task, _NOTHING, "open", None))
                 return
             if result.wait is not None and result.wait.kind == "child":
@@ -196,7 +201,7 @@ class RecordingIndex:
             self.last_turns[kind, (pairing.anchors[command.segment], command.path)] = number
 
     def _track_resumes(self, number: int, turn: TimelineTurn, pairing: DefinitionPairing, kind: type) -> None:
-        """A hold is no attempt, unless it is the last that is known of its task."""
+        """Track edits and resumes. A pause counts as an attempt only if it is the last known state of its task."""
         for each in turn.scope_changes:
             if isinstance(each, InputEdited):
                 name = pairing.names[pairing.program.plan.step_ids.index(each.step)]
@@ -285,7 +290,7 @@ def _key_of(command: c.Lost | c.Withdrawn | c.AttemptWithheld) -> tuple[str, int
 
 
 def _active_tasks(x: Execution, pairing: DefinitionPairing, segment: int, path: Path) -> list[Task]:
-    """None or one."""
+    """Return the segment's running task as a list of zero or one."""
     scope = scope_at(x, pairing.program, segment, path)
     attempt = scope.attempts.get(segment) if scope is not None else None
     if scope is None or attempt is None or attempt.stage != Stage.ACTIVE:
@@ -294,7 +299,7 @@ def _active_tasks(x: Execution, pairing: DefinitionPairing, segment: int, path: 
 
 
 def _interruption_of(result: SegmentResult, task: Task, pairing: DefinitionPairing) -> Interruption:
-    """An error that no step has raised."""
+    """Classify an error that no step raised. Return "" for success or for a step's own error."""
     error = result.error
     if error is None:
         return ""
@@ -307,7 +312,7 @@ def _interruption_of(result: SegmentResult, task: Task, pairing: DefinitionPairi
     if first is None or error.node is None or error.code in _FINAL:
         return "failed"
     if error.node != first.id and (pairing.old.level > 1 or result.timings or _is_transient(error)):
-        return "failed"  # what the steps before it have given is lost
+        return "failed"  # the results of the earlier steps are lost
     return "failed" if _is_transient(error) and not (first.type == "sub_workflow" and task.resume) else ""
 
 

@@ -1,8 +1,8 @@
-"""Which step of one definition is which of another, though ids have changed. Pure.
+"""Matches the steps of two definitions even if their IDs have changed. Pure.
 
-A step is known by what it says, with the ids of others left out, and by its neighbours: those that feed it or that it
-names, and the other way round. This only chooses what is compared with what: a wrong pair gives a difference to tell,
-never a wrong answer, since an answer counts for the same question alone.
+A step is identified by its settings, with other steps' IDs removed, and by its neighbours through edges and references
+in both directions. Matching only selects which steps are compared. A wrong match produces a reported difference but
+never a wrong response, because a response is used only for an identical request.
 """
 
 from __future__ import annotations
@@ -19,16 +19,17 @@ from node.language.policies.node_labels import python_name
 from node.language.v2.step_types import SHAPES
 
 _DISTANCE_MAX: Final = 16
-"""So far away a neighbour helps to tell two steps apart that say the same."""
+"""The greatest distance at which neighbours help to distinguish steps with equal settings."""
 _MARK: Final = "zq{}qz"
 _MARKED: Final = re.compile(r"""(?:\.|\[\s*(?:\\"|'))zq(\d+)qz(?:(?:\\"|')\s*\])?""")
 _BLANKS: Final = re.compile(r"\s|\\[nrt]")
 
 
 class StepIdMapping(NamedTuple):
-    """`new_ids`: by the old id, of all steps that both definitions have, renamed or not; `old_ids`: the reverse.
+    """The steps that both definitions have, renamed or not. `new_ids` is keyed by old ID, and `old_ids` by new ID.
 
-    An id that is not there is that of a step which is gone, or new, even if the other definition has that id."""
+    A missing ID belongs to a removed or added step, even if the other definition uses the same ID.
+    """
 
     new_ids: Mapping[str, str]
     old_ids: Mapping[str, str]
@@ -40,7 +41,7 @@ class StepIdMapping(NamedTuple):
 
 
 def match_steps(old: Plan, new: Plan) -> StepIdMapping:
-    """A step that is renamed and changed at once is found if it is of the same type at the same place."""
+    """Match the steps of two plans. A step that is both renamed and changed matches by its type and position."""
     if old.hash == new.hash:
         same = {step.id: step.id for step in old.steps}
         return StepIdMapping(same, same)
@@ -50,11 +51,11 @@ def match_steps(old: Plan, new: Plan) -> StepIdMapping:
 
 
 _Links = dict[str, list[tuple[Hashable, str]]]
-"""By id: (by which edge or reference, the neighbour)."""
+"""The (edge or reference, neighbour) pairs of each step, by ID."""
 
 
 class _Graph:
-    """All tables are by id, in the order of execution."""
+    """The steps of one definition. All tables are keyed by step ID, in execution order."""
 
     def __init__(self, plan: Plan) -> None:
         ids = [step.id for step in plan.steps]
@@ -96,7 +97,7 @@ class _StepMatcher:
         self.old_ids: dict[str, str] = {}
 
     def pair(self) -> None:
-        """From what is surest to what is likely."""
+        """Match steps by a series of criteria, from the most to the least certain."""
         old, new = self._old, self._new
         labels_by_distance = self._neighbourhood_labels()
         if Counter(labels_by_distance[-1][old].values()) == Counter(
@@ -120,7 +121,9 @@ class _StepMatcher:
         self._match_by(lambda graph, id: (graph.types[id], self._sources(graph, id, edges_only=True)))
 
     def _neighbourhood_labels(self) -> list[dict[_Graph, dict[str, int]]]:
-        """For each distance a number for each step, the same for those that are alike as far as that."""
+        """Label each step for each distance. Steps get equal labels if their neighbourhoods match up to
+        that distance.
+        """
         numbers: dict[Hashable, int] = {}
 
         def number(key: Hashable) -> int:
@@ -150,11 +153,11 @@ class _StepMatcher:
         self._match_by(lambda graph, id: labels[graph][id])
 
     def _name(self, graph: _Graph, id: str) -> str | None:
-        """What the new definition calls a step; None: it has no pair yet."""
+        """Return the step's ID in the new definition, or None if it is not matched yet."""
         return self.new_ids.get(id) if graph is self._old else id if id in self.old_ids else None
 
     def _sources(self, graph: _Graph, id: str, *, edges_only: bool = False) -> Hashable:
-        """By whom, in the new ids."""
+        """Return the step's upstream links, using the new IDs."""
         links = [link for link in graph.upstream[id] if not edges_only or _is_edge(link[0])]
         if graph is self._new:
             return tuple(links)
@@ -165,7 +168,9 @@ class _StepMatcher:
         return tuple([_multiset([(how, self._name(graph, other)) for how, other in side]) for side in sides])
 
     def _match_by(self, key: _Key, *, ties: bool = False) -> None:
-        """Pairs those that alone have their key. With `ties` others too: by their ids if they can, else in order."""
+        """Match the steps whose key is unique. With `ties`, match the others too: by ID if possible, otherwise in
+        order.
+        """
         new: dict[Hashable, dict[str, None]] = {}
         for id in self._new.signatures:
             if id not in self.old_ids:

@@ -1,4 +1,4 @@
-"""The replay of one execution and its children. It blocks, sends nothing, and waits for nothing."""
+"""Replays one execution and its children. The call blocks, but sends nothing and waits for no timers or signals."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from node.language.mocks.provided_results import GIVEN
 from node.language.steps.base import StepType
 
 depth_max: Final = 32
-"""Of children below children."""
+"""The maximum nesting depth of child executions."""
 _NO_TYPES: Final[Mapping[str, StepType]] = MappingProxyType({})
 
 
@@ -40,14 +40,14 @@ class _NotRecorded(NotReplayed):
 
 
 class ReplayResult:
-    """What has come of a replay."""
+    """The verdict of a replay, and its recordings."""
 
     def __init__(self, verdict: ReplayVerdict, drivers: Mapping[str, ReplayDriver]) -> None:
         self.verdict = verdict
         self._drivers = drivers
 
     def sources(self) -> dict[str, RecordingSource]:
-        """The replay's own recordings, under the ids of the executions; none of one that has not begun."""
+        """Return the replay's own recordings by execution ID. Executions whose replay did not start are omitted."""
         return dict(self._sources)
 
     @cached_property
@@ -65,9 +65,11 @@ def replay(
     step_types: Mapping[str, StepType] = _NO_TYPES,
     has_placeholders: bool = False,
 ) -> ReplayResult:
-    """`step_types`: today's functions; only the pure ones are called. `stand_ins`: not all values are the real ones.
+    """Replay an execution with a change.
 
-    Raises what `reading.timeline(id)` does."""
+    `step_types` holds the current Python steps, of which only the pure ones are called. `has_placeholders` means that
+    some values are redacted. Raises the errors of `reader.timeline(id)`.
+    """
     timeline = reader.timeline(id)
     replayer = _Replayer(
         ReplaySession(reader, change, step_types, has_placeholders, RecordingDecryptor(reader))
@@ -140,7 +142,7 @@ class _Replayer:
         return driver.run()
 
     def _child(self, id: str, parent_position: Position) -> ReplayEnd | None:
-        """None: its step is answered from the parent's recording."""
+        """Replay a child. Return None if its step must use the outcome in the parent's recording instead."""
         if id in self.drivers or self._depth >= depth_max:
             raise NotReplayed(f"its children are their own, or more than {depth_max} deep (limit depth_max)")
         findings, changed, payload = self.session.findings, self.session.change.children, None

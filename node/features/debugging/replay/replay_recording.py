@@ -1,4 +1,4 @@
-"""The recording of a replay, by which its moments are computed as those of any execution."""
+"""Builds the recording of a replay, so that time travel works on it as on any execution."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.language.messages import SegmentResult
 
 
 def build_replay_recording(driver: ReplayDriver) -> RecordingSource:
-    """Its own recording. A step at which a branch has ended fails there, so that those before it are seen."""
+    """Return the replay's recording. A step that ended a branch is failed, so that the steps before it are visible."""
     stuck = [each for each in driver.ended_branches.values() if each and driver.is_active(each.key)]
     for each in stuck[1:]:
         driver.apply_command(
@@ -35,7 +35,7 @@ def build_replay_recording(driver: ReplayDriver) -> RecordingSource:
 
 
 def _fail_alone(found: LocatedAttempt | None, result: SegmentResult, t: Transition) -> None:
-    """Nothing follows of it."""
+    """Fail one attempt without affecting the rest of the execution."""
     assert found is not None
     x, program, scope, attempt = found
     t.touch(x)

@@ -1,4 +1,4 @@
-"""The run rule for one execution alone: what it asks of the tables that executions share, a replay answers."""
+"""The run rule for one isolated execution. The replay responds to its lookups in the tables that executions share."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt, Execution, Gate, Scope, State
 
 _FORCE_LOOKUPS: Final[dict[tuple[int, int, tuple[int, ...]], list[Any]]] = {(0, 0, ()): []}
-"""While `Transition.answers` has anything, the rule asks also where all is as usual."""
+"""A dummy value for `Transition.answers`. While that is not empty, the rule skips none of its lookups."""
 
 
 class SharedTables(Protocol):
-    """In the place of the shared ones."""
+    """Replaces the tables that executions share."""
 
     def answer(self, about: LookupKind, segment: int, path: tuple[int, ...]) -> Any:
-        """See `About`."""
+        """Return the response to a lookup. See `LookupKind` for the kinds."""
 
 
 class IsolatedTransition(Transition):
-    """One batch of a replay."""
+    """The transition that applies one batch of a replay."""
 
     __slots__ = ("_tables",)
 
@@ -57,11 +57,11 @@ class IsolatedTransition(Transition):
         x.parked += 1
 
     def settle_slots(self) -> None:
-        """Who gets a slot, and who is turned away, the recording says."""
+        """Do nothing: the recording determines which steps get a slot and which are rejected."""
 
 
 class CallbackCommand(InternalCommand, frozen=True, tag=0):
-    """What a cluster does to an execution without a command of its own. It is in no log and in no recording."""
+    """Runs a cluster action that has no command of its own. It is never written to a log or recording."""
 
     what: Callable[[Transition], object]
 

@@ -1,4 +1,4 @@
-"""Where a replay begins: at the start of its execution, or with what a fork or a migration has brought. Pure."""
+"""Starts a replay from the start of its execution, or from the state after a fork or migration. Pure."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from node.language import codec
 def find_start_turn(
     timeline: Timeline, pairing: DefinitionPairing, decryptor: RecordingDecryptor
 ) -> int | None:
-    """The turn whose image a replay begins with; None: it begins as any start. Raises NotReplayed."""
+    """Return the turn whose snapshot the replay starts from, or None for a normal start. Raises `NotReplayed`."""
     turns, record = timeline.turns, timeline.record
     migrations = [
         at for at, turn in enumerate(turns) if type(turn.move) is m.PriorRecord and turn.move.control
@@ -67,13 +67,13 @@ def find_start_turn(
 
 
 def apply_rules(t: Transition, rules: RecordedRules) -> None:
-    """The feature level and the limits of then."""
+    """Apply the recorded feature level and limits."""
     limits = replace(rules.limits(), write_window=1 << 30)
     t.state.level, t.state.limits = rules.level, limits
 
 
 def start_execution(t: Transition, context: ReplayContext, start: int | None) -> bool:
-    """False: the execution has waited before its first step, and does so here."""
+    """Start the execution. Return False if it must wait before its first step, as the original did."""
     timeline, replay_definition = context.recording.timeline, context.definition
     move, program = timeline.turns[start or 0].move, replay_definition.program
     if not isinstance(move, m.PlainStart | m.RecordSnapshot):
@@ -111,18 +111,18 @@ def start_execution(t: Transition, context: ReplayContext, start: int | None) ->
 
 
 def is_admitted(x: Execution) -> bool:
-    """It has passed all that is before its first step."""
+    """Return whether the execution has passed every limit that applies before its first step."""
     return any(x.phases) or x.status == "completed"
 
 
 def admit_execution(t: Transition, context: ReplayContext, x: Execution, original: Execution) -> None:
-    """`then`: the execution as it was let in, which is when its time may begin."""
+    """Admit a waiting execution. `original` is the recorded state at admission, when its timeout may start."""
     restore_deadline(t, x, original)
     _open_roots(t, context, x)
 
 
 def restore_deadline(t: Transition, x: Execution, original: Execution) -> None:
-    """Its time is over when that of `then` is."""
+    """Set the deadline so that the timeout starts at the same time as that of `original`."""
     t.touch(x)
     if original.deadline and x.timeout_s:
         x.deadline = original.deadline - original.timeout_s + x.timeout_s
@@ -137,7 +137,7 @@ def _open_roots(t: Transition, context: ReplayContext, x: Execution) -> None:
 
 
 def _without_size_limits(rules: RecordedRules, record: Execution) -> RecordedRules:
-    """Values that lay elsewhere are whole here, so their sizes bound nothing."""
+    """Lift the size limits if the execution had payloads, because a replay holds them inline."""
     if not record.payloads:
         return rules
     return replace(rules, loop_results_bytes_max=1 << 40, signal_bytes_max=1 << 40)
@@ -154,7 +154,11 @@ def _limit_s(context: ReplayContext) -> float:
 
 
 def _inputs(record: Execution, pairing: DefinitionPairing, decryptor: RecordingDecryptor) -> bytes | None:
-    """The record has them with their defaults. So one that is its old default is taken for one that was not given."""
+    """Return the inputs with the new definition's defaults.
+
+    The record stores inputs with their defaults filled in, so an input equal to its old default is assumed to have been
+    omitted.
+    """
     context = decryptor.value(record.context)
     if context is None or pairing.has_same_inputs or record.parent is not None:
         return context

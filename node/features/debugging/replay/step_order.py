@@ -1,4 +1,7 @@
-"""What a step comes after. Its question does not say that, and a payment before its approval is another. Pure."""
+"""Finds the predecessors of a step. Pure.
+
+Comparing requests does not reveal a changed order, such as a payment that now precedes its approval.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from node.coordinator.state.executions.program import Program
 
 
 def steps_before(program: Program, step: int) -> set[int]:
-    """Those that have ended before this one begins."""
+    """Return the steps that end before this step starts."""
     sources: dict[int, list[int]] = defaultdict(list)
     for each in program.segments:
         for edge in program.edges_out[each.index]:

@@ -1,4 +1,4 @@
-"""A task of a replay as its steps run: which visit of then each meets, what it is lent, and what is told of it."""
+"""The state of one replayed task: matches its steps to recorded visits, provides services and reports differences."""
 
 from __future__ import annotations
 
@@ -39,23 +39,27 @@ from node.language.steps.base import RunState, Suspend
 from node.language.values import Value
 
 EFFECT: Final = "effect_in_pure_step"
-"""The code of a failure by which whoever watches functions says that one has tried to reach outside."""
+"""The error code for a pure function that attempted a side effect."""
 
 
 class ReplayHalted(StepFailed):
-    """The task goes no further, by no fault of its step."""
+    """Stops a replayed task although its step has not failed."""
 
     def __init__(self, text: str) -> None:
-        super().__init__(text, code="replay_ends", retryable=False, type=ENDS_TEST_RUN)  # no port takes it
+        # no error port catches this type
+        super().__init__(text, code="replay_ends", retryable=False, type=ENDS_TEST_RUN)
 
 
 class ReplayTaskContext(ReplayAttempt):
-    """The steps of one task. `exact`: the report whose task has seen, byte for byte, what this one has seen so far."""
+    """The context in which the steps of one task are replayed.
+
+    `exact` is the recorded attempt whose task saw, byte for byte, the same values as this one has so far.
+    """
 
     def __init__(
         self, context: ReplayContext, task: Task, exact: RecordedAttempt | None, *, is_redacted: bool
     ) -> None:
-        """`is_blurred`: some of its values are masks or stand-ins."""
+        """Create the context. `is_redacted` means that some of the task's values are masks or placeholders."""
         super().__init__(task)
         self.context = context
         self.exact = exact
@@ -69,17 +73,17 @@ class ReplayTaskContext(ReplayAttempt):
         self.position: Position = context.position
         self.visits: dict[int, StepVisit | None] = {}
         self.report: RecordedAttempt | None = None
-        """The last one that it has met."""
+        """The latest recorded attempt that a step of this task has matched."""
         self.halt: ReplayHalted | None = None
         self.interrupted_visit: StepVisit | None = None
         self.as_recorded: StepVisit | None = None
-        """Its failure, or its wait, is what the task ends with."""
+        """The visit whose recorded failure or wait ends the task."""
         self.is_failure_compared = False
-        """The failure that the task ends with has been held against the record."""
+        """Whether the failure that ends the task has been compared with the recording."""
         self.has_reported = False
         self.waits_differently = False
         self.clock_time = context.now
-        self.inexact_reads = 0  # times that the clock was read, or a link made
+        self.inexact_reads = 0  # number of clock reads and signed links created
         self.plan = context.definition.plan
         self.services = replay_services(self._now, self._link, context.definition.settings)
         self._linking = self.plan, self.plan.segments[task.segment].steps[0]
@@ -97,7 +101,9 @@ class ReplayTaskContext(ReplayAttempt):
         return link
 
     def match_visit(self, step: StepPlan) -> StepVisit | None:
-        """The step's next visit. One that only computes and is run more often than it was has its last one again."""
+        """Match the step to its next recorded visit. A pure step that runs more often than before reuses
+        its last one.
+        """
         if step.index in self.visits:
             return self.visits[step.index]
         context = self.context
@@ -121,7 +127,7 @@ class ReplayTaskContext(ReplayAttempt):
         return visit
 
     def check_masks(self, step: StepPlan, state: RunState, compared: StepVisit | None) -> None:
-        """Set `is_blurred` for a step. `compared` is the visit with whose outcome the step's outcome is compared."""
+        """Set `is_redacted` for a step. `compared` is the visit that the step's outcome is compared with."""
         if self.has_masks:
             self._state = state
             self.is_redacted = reads_masks(self.context, step, state) or (
@@ -129,7 +135,7 @@ class ReplayTaskContext(ReplayAttempt):
             )
 
     def mark_matched(self, visit: StepVisit) -> None:
-        """The task is not reported before that was."""
+        """Mark a visit as matched. The task will not be reported earlier than that visit was."""
         visit.is_matched = True
         self.position = max(self.position, (visit.report.turn, visit.step))
         if self.report is None or visit.report.turn >= self.report.turn:
@@ -175,18 +181,18 @@ class ReplayTaskContext(ReplayAttempt):
         )
 
     def stop(self, text: str, interrupted_visit: StepVisit | None = None) -> NoReturn:
-        """The task goes no further. `fated`: it ends as the attempt of this visit has."""
+        """Halt the task. With `interrupted_visit`, it ends in the same way as that visit's attempt."""
         self.halt, self.interrupted_visit = ReplayHalted(text), interrupted_visit
         raise self.halt
 
     def is_past_recording(self) -> bool:
-        """Of a live execution nothing is known from its last turn on."""
+        """Return whether the replay has passed the last recorded turn of an execution that is still running."""
         return self.context.is_over and not self.context.record.status
 
     def run(
         self, step: StepPlan, inputs: Sequence[Value], state: RunState, *, is_python: bool = False
     ) -> Outcome:
-        """One that computes, or a loop."""
+        """Run a pure step or a loop step."""
         if step.type in LOOPS and step.effect == "wait" and state.resumed is None:
             return start_loop(step, inputs, state, self.services)
         return run_step(step, inputs, state, self.services, is_python=is_python)
@@ -194,7 +200,7 @@ class ReplayTaskContext(ReplayAttempt):
     def use_recorded(
         self, step: StepPlan, visit: StepVisit, was: Outcome, state: RunState, got: Outcome = None
     ) -> Outcome:
-        """The outcome of then counts."""
+        """Continue with the recorded outcome `was` instead of the computed one."""
         if isinstance(was, Suspend):
             return (
                 Suspend("spawn", data=got.data | {"items": was.data["items"]})
@@ -210,7 +216,9 @@ class ReplayTaskContext(ReplayAttempt):
     def with_recorded_step(
         self, visit: StepVisit, state: RunState, do: Callable[[StepPlan, Sequence[Value], RunState], Value]
     ) -> Value:
-        """What `do` makes of the step of then, with all that it saw; or how its task has failed before it."""
+        """Call `do` with the recorded step, its inputs and its state. Return the failure if its task failed
+        earlier.
+        """
         ours, self._linking = self._linking, (visit.report.pairing.old, visit.report.visits[0].step)
         try:
             return do(
@@ -224,7 +232,10 @@ class ReplayTaskContext(ReplayAttempt):
             self._linking = ours
 
     def repeats_interruption(self, step: StepPlan, visit: StepVisit) -> bool:
-        """An error from outside is that of the step as it was written and bounded; any other fate is of any step."""
+        """Return whether the visit's interruption also applies to the new step.
+
+        An external error depends on the step's definition and timeout. Any other interruption applies to every step.
+        """
         report = visit.report
         if report.interruption != "failed":
             return True
@@ -235,7 +246,7 @@ class ReplayTaskContext(ReplayAttempt):
         return is_own and not (code == "timeout" and self.timeout_increase(report))
 
     def timeout_increase(self, report: RecordedAttempt) -> ValueDiff:
-        """Than the step had."""
+        """Return a difference if the step now has a longer timeout than it had."""
         was, would_be = report.pairing.program.timeouts[report.task.segment], self.task.deadline_s
         if was is None or (would_be is not None and would_be <= was):
             return SAME
@@ -247,7 +258,10 @@ class ReplayTaskContext(ReplayAttempt):
         visit: StepVisit,
         request_timeouts: tuple[float | None, float | None] = (None, None),
     ) -> StepFailed | None:
-        """Its failure, if it took longer than it may take now. `of_request`: the old timeout and the new one."""
+        """Return a failure if the step's recorded duration exceeds its new timeout.
+
+        `request_timeouts` holds the old and new timeouts of an HTTP request.
+        """
         report = visit.report
         took_s = report.result.timings.get(visit.step, (0, 0))[1] / 1e6
         for place, code, was_s, limit_s in (
@@ -268,7 +282,7 @@ class ReplayTaskContext(ReplayAttempt):
         return None
 
     def build_request(self, step: StepPlan, inputs: Sequence[Value], state: RunState) -> ExternalStepRequest:
-        """Of a new step."""
+        """Return the request that a step of the new definition would send."""
         return build_step_request(self.plan, step, inputs, state, self.services)
 
     def compare_request(
@@ -280,7 +294,7 @@ class ReplayTaskContext(ReplayAttempt):
         *,
         exactly: bool = False,
     ) -> RequestComparison:
-        """With that of then. `exactly`: what only quotes the definition counts too."""
+        """Compare a request with the recorded one. With `exactly`, fields that only quote the definition count too."""
         old = visit.report.pairing.old
         was = self.with_recorded_step(visit, state, partial(build_step_request, old, services=self.services))
         if isinstance(was, StepFailed):

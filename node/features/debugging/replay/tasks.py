@@ -1,4 +1,4 @@
-"""One task of a replay: the engine's own walk over its steps, each of which computes or is answered."""
+"""Replays one task with the engine's own step loop. Each step is either recomputed or given its recorded response."""
 
 from __future__ import annotations
 
@@ -41,20 +41,20 @@ class ReplayedTask:
     task: Task
     result: SegmentResult
     position: Position
-    report: RecordedAttempt | None  # it is reported with that; None: at once
-    is_interrupted: bool = False  # what has happened to that report happens to it
-    ends_branch: bool = False  # its branch: it is never reported
-    has_reported: bool = False  # that it ends is a difference
+    report: RecordedAttempt | None  # reported in the same turn as this attempt; None: immediately
+    is_interrupted: bool = False  # it is interrupted as the recorded attempt was
+    ends_branch: bool = False  # such a task is never reported to the engine
+    has_reported: bool = False  # its end was reported as a difference
     waits_differently: bool = False
 
     @property
     def key(self) -> AttemptKey:
-        """Of its attempt."""
+        """The key of the task's attempt."""
         return self.task.execution_id, self.task.segment, self.task.path, self.task.attempt
 
 
 def replay_task(context: ReplayContext, task: Task) -> ReplayedTask:
-    """Differences are told on the way."""
+    """Run a task, reporting differences as they are found."""
     definition = context.definition
     segment = definition.plan.segments[task.segment]
     steps = steps_to_run(task, segment.steps)
@@ -126,7 +126,10 @@ def replay_task(context: ReplayContext, task: Task) -> ReplayedTask:
 
 
 def _is_last_part(context: ReplayContext, report: RecordedAttempt, steps: Sequence[int]) -> bool:
-    """A task of then may be several now. Only the last of them waits for its turn: it is under way meanwhile."""
+    """Return whether these steps are the last part of a recorded task, which may now be split.
+
+    Only the last part waits for the recorded turn, and counts as running until then.
+    """
     last = report.visits[-1]
     step = context.numbers.get(report.pairing.names[last.step])
     return last.is_matched or step is None or step in steps
@@ -156,7 +159,7 @@ def _run(task_context: ReplayTaskContext) -> SegmentResult:
 
 
 def _instrument_with_masks(definition: ReplayDefinition) -> Plan:
-    """Return the plan of `_acted`, in which a step after a masked result runs if the recording took that port."""
+    """Return the plan of `_instrument`, in which a step after a masked result runs if the recording took that port."""
 
     def following(step: StepPlan) -> StepPlan:
         def inputs_of(
@@ -175,7 +178,7 @@ def _instrument_with_masks(definition: ReplayDefinition) -> Plan:
 
 
 def _instrument(definition: ReplayDefinition) -> Plan:
-    """Its plan with steps that await nothing. One that waits says so as a loop does: by its result."""
+    """Return the plan with each step routed synchronously through `replay_step`. A wait is returned as a result."""
 
     def instrumented(step: StepPlan) -> StepPlan:
         def run(_: Step, inputs: Sequence[Any], state: RunState, services: Services) -> Any:
@@ -190,7 +193,7 @@ def _instrument(definition: ReplayDefinition) -> Plan:
 
 
 def _breakpoint_edits(context: ReplayContext, task: Task, steps: Sequence[int]) -> dict[int, StepVisit]:
-    """The steps to which somebody has given an input or a result at a breakpoint."""
+    """Return the steps whose input or result a user supplied at a breakpoint."""
     visits = {step: context.recording.peek((context.names[step], task.path)) for step in steps}
     return {step: visit for step, visit in visits.items() if visit and (visit.edited or visit.is_given)}
 
@@ -238,14 +241,14 @@ def _size(result: SegmentResult) -> int:
 
 
 def size_of(reports: Sequence[RecordedAttempt]) -> int:
-    """Bytes of their results."""
+    """Return the total size of the attempts' results, in bytes."""
     return sum([_size(each.result) for each in reports])
 
 
 def _with_recorded_details(
     task_context: ReplayTaskContext, steps: Sequence[int], result: SegmentResult
 ) -> SegmentResult:
-    """With what is not computed: how long it took, and a wait or a failure in the words of then."""
+    """Add the details that are not recomputed: timings, usage, and the recorded form of a wait or failure."""
     context, task, error = task_context.context, task_context.task, result.error
     plan = context.definition.plan
     if error is not None and not task_context.is_failure_compared:
@@ -276,7 +279,7 @@ def _with_recorded_details(
 
 
 def _compare_failure(task_context: ReplayTaskContext, error: StepError) -> None:
-    """One that the walk itself has found: a limit, inputs that do not fit, a result that cannot be passed on."""
+    """Compare a failure raised by the step loop itself: a limit, invalid inputs or an unencodable result."""
     definition = task_context.context.definition
     segment = definition.plan.segments[task_context.task.segment]
     step = definition.plan.steps[definition.numbers.get(error.node or "", anchor_of(segment))]
@@ -293,7 +296,7 @@ def _compare_failure(task_context: ReplayTaskContext, error: StepError) -> None:
 def _renumber_result(
     context: ReplayContext, task: Task, report: RecordedAttempt, live: Sequence[int] = ()
 ) -> SegmentResult:
-    """Its result, as the new definition numbers things. `live`: edges, for ports that it had not then."""
+    """Return a recorded result, renumbered for the new definition. `live` decides the edges of new ports."""
     result, pairing, plan = report.result, report.pairing, context.definition.plan
     numbers, own = [context.numbers.get(name) for name in pairing.names], plan.segments[task.segment].steps
     wait, spawn, error = result.wait, result.spawn, result.error
@@ -337,6 +340,6 @@ def _renumber_result(
 
 
 def signal_name(pairing: DefinitionPairing, name: str) -> str:
-    """An approval without a name of its own waits for `approval:<its id>`."""
+    """Return a signal's new name. An unnamed approval waits for `approval:<step ID>`, which a rename changes."""
     kind, _, id = name.partition(":")
     return f"{kind}:{pairing.renamed[id]}" if kind == "approval" and id in pairing.renamed else name

@@ -1,8 +1,8 @@
-"""Where two values differ, each place as an expression goes on to it. Pure.
+"""Finds the fields in which two values differ, and names each by its expression path. Pure.
 
-Two values are the same if JSON shows the same of them: `1` and `1.0` are, and `0` and `-0`, and two NaN; `true` and `1`
-are not. The order of an object's fields does not count. An element that is put into an array, or taken out, is one
-difference: what follows it has only moved.
+Values are equal if they are equal as JSON: `1` equals `1.0`, `0` equals `-0`, and NaN equals NaN, but `true` does not
+equal `1`. Field order is ignored. Inserting or removing an array element is one difference, because the later elements
+have only moved.
 """
 
 from __future__ import annotations
@@ -34,16 +34,16 @@ from node.language.values import (
 )
 
 fields_max: Final = 20
-"""Places that are told of two values; the others are counted."""
+"""The most differing fields that are listed. The rest are only counted."""
 fields_counted_max: Final = 10_000
 field_chars_max: Final = 2000
-"""Of one side of a field, about. What is left out is marked with `…`."""
+"""The approximate length limit for each side of a field. Omitted text is shown as `…`."""
 _SHOWN_DEPTH_MAX: Final = 16
 _NAME_CHARS_MAX: Final = 200
 _ALIGNED_MAX: Final = 500
-"""Elements between the first difference of two arrays and the last. More are compared by their index."""
+"""The most elements aligned between two arrays' first and last difference. Longer runs are compared by index."""
 _BEFORE_CHARS: Final = 40
-"""Of two long texts, so much is shown before the first letter that differs."""
+"""The number of characters shown before the first difference of two long strings."""
 
 _NAME: Final = re.compile(r"[A-Za-z_$][A-Za-z0-9_$]*")
 _ABSENT: Final[Any] = object()
@@ -52,11 +52,14 @@ _SIMPLE: Final = frozenset({str, float, bool, type(None), dict, list, int, Bytes
 _FieldPath = tuple["_FieldPath", str | int] | None
 _Pair = tuple[_FieldPath, Value, Value]
 _Block = tuple[int, int, int, int]
-"""Stretches of two arrays that stand for each other: from and to in the old one, from and to in the new one."""
+"""Corresponding ranges of two arrays: old start, old end, new start, new end."""
 
 
 class ValueDiff(NamedTuple):
-    """`more`: further places, up to fields_counted_max. False where there is no difference."""
+    """The differences between two values, falsy if there are none.
+
+    `more` counts the unlisted fields, up to `fields_counted_max`.
+    """
 
     fields: tuple[FieldDifference, ...] = ()
     more: int = 0
@@ -69,7 +72,7 @@ SAME: Final = ValueDiff()
 
 
 class AuthoredObject(NamedTuple):
-    """An object of which no field is taken for a quotation; inside of these one may be."""
+    """An object whose own fields are never treated as quotations of the workflow. Nested fields still may be."""
 
     members: dict[str, Value]
 
@@ -77,9 +80,9 @@ class AuthoredObject(NamedTuple):
 def diff_values(
     was: Value, would_be: Value, *, renamed: Mapping[str, str] | None = None, most: int = fields_max
 ) -> ValueDiff:
-    """In the order of the values. An index is that of `would_be`, but for an element that only `was` has.
+    """Return the differences, in field order. Indexes refer to `would_be`, except for elements only in `was`.
 
-    With `renamed`, new ids of steps by the old ones, what only quotes the workflow is passed over (quotations.py).
+    If `renamed` (old step ID to new ID) is given, fields that only quote the workflow are ignored (`quotations.py`).
     """
     found = _differing_pairs(was, would_be, renamed)
     fields = tuple([_field(*pair) for pair in islice(found, most)])
@@ -87,7 +90,7 @@ def diff_values(
 
 
 def is_same(was: Value, would_be: Value) -> bool:
-    """Whether `differences` finds none."""
+    """Return whether `diff_values` would find no difference."""
     return next(_differing_pairs(was, would_be, None), None) is None
 
 
@@ -111,7 +114,7 @@ def _differing_pairs(was: Value, would_be: Value, renamed: Mapping[str, str] | N
 
 
 def _unwrap(value: Value) -> Value:
-    """Without the carrier that it has at level 1; what is inside may have one."""
+    """Remove the outermost wrapper type of language version 1. Nested values may still be wrapped."""
     kind = type(value)
     if kind in _SIMPLE:
         return value
@@ -152,7 +155,7 @@ def _members(
 def _elements(place: _FieldPath, old: list[Value], new: list[Value]) -> Iterator[_Pair]:
     try:
         blocks = [(0, len(old), 0, len(new))] if old == new else _aligned(old, new)
-    except RecursionError:  # a body that is written as a text may nest deeper than values do
+    except RecursionError:  # a body written as a string may nest deeper than values can
         blocks = [(0, len(old), 0, len(new))]
     for old_from, old_to, new_from, new_to in blocks:
         for was_at, at in zip_longest(range(old_from, old_to), range(new_from, new_to)):
@@ -163,7 +166,7 @@ def _elements(place: _FieldPath, old: list[Value], new: list[Value]) -> Iterator
 
 
 def _aligned(old: list[Value], new: list[Value]) -> list[_Block]:
-    """Python's own equality, to which `true` is 1, only chooses these: each pair is compared afterwards."""
+    """Align two arrays. Python's `==`, where `True == 1`, is safe here because each pair is compared again later."""
     start, old_end, new_end = 0, len(old), len(new)
     while start < min(old_end, new_end) and old[start] == new[start]:
         start += 1
@@ -176,7 +179,7 @@ def _aligned(old: list[Value], new: list[Value]) -> list[_Block]:
 
 
 def _blocks(old: list[Value], new: list[Value]) -> list[_Block]:
-    """By index, unless fewer elements differ where some have moved."""
+    """Align by index, unless allowing for moved elements gives fewer differences."""
     by_index = [(0, len(old), 0, len(new))]
     if not old or not new or not 1 < max(len(old), len(new)) <= _ALIGNED_MAX:
         return by_index
@@ -192,7 +195,7 @@ def _key(value: Value) -> bytes:
     return hashlib.sha256(json.dumps(to_json(value), sort_keys=True).encode()).digest()
 
 
-# --- as it is told ----------------------------------------------------------------------------------------------
+# --- display ------------------------------------------------------------------------------------------------
 
 
 def _field(place: _FieldPath, old: Value, new: Value) -> FieldDifference:
@@ -230,7 +233,7 @@ def _format_path(place: _FieldPath) -> str:
 
 
 def preview_value(value: Value) -> Any:
-    """As data for JSON, of bounded size. Of a big file its size and SHA-256 are told."""
+    """Return JSON-serializable data of limited size. A large file is shown as its size and SHA-256."""
     return _Previewer().of(value, _SHOWN_DEPTH_MAX)
 
 

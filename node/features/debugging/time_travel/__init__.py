@@ -1,3 +1,6 @@
-"""Any moment of an execution: its state then, what an expression gives there, and where a value came from."""
+"""Time travel: an execution's state at any event, expression evaluation there, and value lineage.
+
+Start with `api.py`. The computation is in node/coordinator/replay.
+"""
 
 STABLE_ID = "moments"

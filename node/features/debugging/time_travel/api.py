@@ -1,4 +1,4 @@
-"""/v1/executions/{id}/at, /evaluate and /origin: they only read, also those that are sent by POST."""
+"""The time travel routes `/v1/executions/{id}/at`, `/evaluate` and `/origin`. All are read-only, even with POST."""
 
 from __future__ import annotations
 
@@ -41,15 +41,18 @@ path_depth_max: Final = 100
 _NUMBER_MAX: Final = 10**15 - 1
 _NUMBER: Final = "[0-9]{1,15}"
 _PATH: Final = rf"({_NUMBER}(\.{_NUMBER}){{0,{path_depth_max - 1}}})?"
-_STEP_BYTES: Final = 1024  # of values, which take as long to be written as one step
+_STEP_BYTES: Final = 1024  # rendering one step costs as much as this many bytes of values
 _PROBLEMS: Final = (400, 404, 409, 413, 422, 429, 503)
 
 Number = Annotated[int, Meta(ge=0, le=_NUMBER_MAX)]
 
 
 class OriginBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`at`: the `seq` of an event; else the last that can be shown. `path`: a round of a loop; else that of the event.
-    `step`: the expression sees what this step sees."""
+    """An expression and the position at which to trace its value.
+
+    `at` is the `seq` of an event (default: the last that can be shown). `path` selects a loop round (default: the
+    event's round). With `step`, the expression sees the same values as that step.
+    """
 
     expression: Annotated[str, Meta(min_length=1, max_length=expression_chars_max)]
     at: Number | None = None
@@ -58,8 +61,11 @@ class OriginBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class EvaluateAtBody(OriginBody, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`at`, `path` and `step` say where, as for the origin of a value. `first`: find the first event at which the
-    expression holds, from `at` on."""
+    """An expression and the position at which to evaluate it.
+
+    `at`, `path` and `step` select the event, loop round and step, as for value lineage. With `first`, the response is
+    the first event, starting from `at`, at which the expression is true.
+    """
 
     first: bool = False
 
@@ -81,9 +87,9 @@ class EvaluateAtBody(OriginBody, frozen=True, forbid_unknown_fields=True, kw_onl
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_state_at_event(call: Call) -> AnyReply:
-    """An execution as it was after one of its events.
+    """Get the state of an execution after one of its events.
 
-    `seq` is that of the event, or `last`: the last one that can be shown.
+    `seq` is the event's sequence number, or `last` for the last event that can be shown.
     """
     query, seq = call.query(), call.parameters["seq"]
     if seq != "last" and not re.fullmatch(_NUMBER, seq):
@@ -103,7 +109,7 @@ async def get_state_at_event(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def evaluate(call: Call) -> AnyReply:
-    """What an expression gives at an event of an execution, or the first event at which it holds."""
+    """Evaluate an expression at an event, or find the first event at which it is true."""
     body = await call.read(EvaluateAtBody)
     leader_query = EvaluateAtEvent(
         await _recorded_id(call), body.expression, body.at, body.path, body.step, body.first
@@ -121,7 +127,7 @@ async def evaluate(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def find_lineage(call: Call) -> AnyReply:
-    """Where the value of an expression came from, at an event of an execution."""
+    """Trace where the value of an expression came from, at an event of an execution."""
     body = await call.read(OriginBody)
     leader_query = GetValueLineage(await _recorded_id(call), body.expression, body.at, body.path, body.step)
     return await _query_and_render(call, leader_query, lineage_json)
@@ -138,7 +144,9 @@ def _path_of(text: str | None) -> tuple[int, ...] | None:
 
 
 async def _recorded_id(call: Call) -> str:
-    """A leader of an earlier release does not know the questions. Raises NotFound, NotRecorded."""
+    """Return the execution ID, if the cluster's feature level supports recordings. Raises `NotFound` or
+    `NotRecorded`.
+    """
     id = await execution_id_of(call)
     if call.node.level() < RECORDING_LEVEL:
         with masked_reads():

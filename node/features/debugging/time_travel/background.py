@@ -1,4 +1,4 @@
-"""Gives the coordinator's processes for moments what they need of the node, and ends those that nobody needs."""
+"""Connects the coordinator's recording job processes to the node's resources, and stops idle ones."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from node.coordinator.replay.process.pool import RecordingJobPool
 
 
 class TimeTravelService(BackgroundService):
-    """A node without the log computes none."""
+    """Maintains the job pool. It does nothing on a node without a coordinator."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """Nothing is started yet."""
+        """Configure the pool, without starting any process."""
         if node.coordinator is None:
             return cls(None)
         node.coordinator.replays.resources = JobResources(
@@ -33,12 +33,12 @@ class TimeTravelService(BackgroundService):
         self._pool = pool
 
     async def run(self) -> None:
-        """A process ends after IDLE_S to twice that without a job."""
+        """Stop each process after it has been idle for between one and two times `IDLE_S`."""
         while True:
             await asyncio.sleep(limits.IDLE_S)
             if self._pool is not None:
                 await self._pool.end_idle(asyncio.get_running_loop().time() - limits.IDLE_S)
 
     def figures(self) -> Mapping[str, Any]:
-        """See Part."""
+        """Return the pool's counters for the metrics."""
         return {} if self._pool is None else self._pool.figures()

@@ -1,4 +1,4 @@
-"""Of what a voter has computed while it led; `replay/process/host.py` counts it."""
+"""Metrics for the recording jobs that a voter ran as leader. `RecordingJobPool` counts them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the routes of moments answer."""
+"""The response schemas of the time travel routes."""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""What is asked of an execution's recording. All raise NotFound, NotRecorded, RequestInvalid and Overloaded, and are
-asked from feature level 15 on. `at` None: the last event that can be shown."""
+"""The queries on an execution's recording, available from feature level 15.
+
+If `at` is None, the last event that can be shown is used. All raise `NotFound`, `NotRecorded`, `RequestInvalid` or
+`Overloaded`.
+"""
 
 from __future__ import annotations
 
@@ -20,8 +23,11 @@ if TYPE_CHECKING:
 
 
 class StateAtEventResponse(Struct, frozen=True, array_like=True):
-    """`masked`, here and below: the masks that have stood for values in what was computed. `on_record`: the
-    rows and classes of marked values that went into it, which need no second record."""
+    """The state at an event.
+
+    In all three responses, `masked` lists the masks that replaced values in the computation. `on_record` lists the
+    (row, data class) pairs that are already recorded as read and need no second audit record.
+    """
 
     moment: StateAtEvent
     masked: list[str]
@@ -29,7 +35,7 @@ class StateAtEventResponse(Struct, frozen=True, array_like=True):
 
 
 class EvaluationResponse(Struct, frozen=True, array_like=True):
-    """Of an expression."""
+    """The value of an expression."""
 
     evaluated: EvaluationResult
     masked: list[str]
@@ -37,7 +43,7 @@ class EvaluationResponse(Struct, frozen=True, array_like=True):
 
 
 class ValueLineageResponse(Struct, frozen=True, array_like=True):
-    """Of an expression's value."""
+    """The lineage of an expression's value."""
 
     origin: ValueLineage
     masked: list[str]
@@ -45,7 +51,7 @@ class ValueLineageResponse(Struct, frozen=True, array_like=True):
 
 
 class GetStateAtEvent(Query[StateAtEventResponse], frozen=True, tag=1):
-    """The execution after an event."""
+    """Returns the state of an execution after an event."""
 
     method = "engine.moments"
     asked_by = "any node"
@@ -60,7 +66,7 @@ class GetStateAtEvent(Query[StateAtEventResponse], frozen=True, tag=1):
 
 
 class EvaluateAtEvent(Query[EvaluationResponse], frozen=True, tag=2):
-    """What an expression gives then. `first`: at the first event from then on at which it holds."""
+    """Evaluates an expression at an event. With `first`, finds the first event from there at which it is true."""
 
     method = "engine.moments"
     asked_by = "any node"
@@ -78,7 +84,7 @@ class EvaluateAtEvent(Query[EvaluationResponse], frozen=True, tag=2):
 
 
 class GetValueLineage(Query[ValueLineageResponse], frozen=True, tag=3):
-    """Where that value came from."""
+    """Traces where an expression's value came from."""
 
     method = "engine.moments"
     asked_by = "any node"

@@ -1,4 +1,4 @@
-"""What was found, with its values opened, as JSON."""
+"""Renders time travel responses as JSON. Their values must already be decrypted."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _CACHED_STEPS_MAX: Final = 16_384  # some 15 MB
 
 
 def state_at_event_json(found: StateAtEventResponse) -> bytes:
-    """The object of an execution, and what a moment has more."""
+    """Render the execution object, extended with the fields of the state at an event."""
     state = found.moment
     more = {
         "steps": _steps(state),
@@ -51,7 +51,7 @@ def state_at_event_json(found: StateAtEventResponse) -> bytes:
 
 
 def _steps(state: StateAtEvent) -> list[Raw | dict[str, Any]]:
-    """From one event to the next nearly all are the same, and writing thousands anew would be most of the work."""
+    """Render the steps from a cache. Few change between events, and rendering thousands would dominate the cost."""
     steps, children = state.view.steps or (), {(each.step, each.path): each.id for each in state.children}
     is_cacheable = len(steps) <= _CACHED_STEPS_MAX
     return [
@@ -66,7 +66,9 @@ def _steps(state: StateAtEvent) -> list[Raw | dict[str, Any]]:
 
 @lru_cache(_CACHED_STEPS_MAX)
 def _plain_step(step: StepView) -> Raw:
-    """Of one without an error and a wait: their texts may have values, which must not outlast the request."""
+    """Render and cache a step that has no error or wait. Those may contain values, which must not outlive
+    the request.
+    """
     return Raw(json.encode(step_object(step)))
 
 
@@ -82,7 +84,7 @@ def _step_values(values: StepValues) -> dict[str, Any]:
 
 
 def evaluation_json(found: EvaluationResponse) -> bytes:
-    """Of a search that has found nothing, `at`, `event` and `value` are null."""
+    """Render an evaluation. If a search found nothing, `at`, `event` and `value` are null."""
     evaluated = found.evaluated
     return as_json(
         {
@@ -98,7 +100,7 @@ def evaluation_json(found: EvaluationResponse) -> bytes:
 
 
 def lineage_json(found: ValueLineageResponse) -> bytes:
-    """Its lines as a tree."""
+    """Render the lineage lines as a tree."""
     objects: list[dict[str, Any]] = []
     for line in found.origin.lines:
         objects.append(
@@ -127,7 +129,7 @@ def _value(encoded: bytes | None) -> Raw | None:
 
 
 def _values(**encoded: bytes | None) -> dict[str, Raw | None]:
-    """Those that there are: null is a value."""
+    """Render the values that exist. Missing ones are omitted, because null is a valid value."""
     return {name: _value(value) for name, value in encoded.items() if value is not None}
 
 

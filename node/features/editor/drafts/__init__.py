@@ -1,1 +1,1 @@
-"""Drawings that are not saved yet, kept for whoever draws them."""
+"""Drafts: unsaved workflows that the editor stores for each user. Start with `state.py`, then `api.py`."""

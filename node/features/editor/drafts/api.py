@@ -1,4 +1,4 @@
-"""/v1/drafts: drawings that are not saved yet. A draft changes nothing that runs, so nobody has to agree to one."""
+"""The /v1/drafts routes for unsaved workflows. A draft affects nothing that runs, so it needs no approval."""
 
 from __future__ import annotations
 
@@ -50,9 +50,14 @@ Revision = Annotated[str, Meta(pattern=rf"^{_WORD}$(?!\n)")]
 
 
 class DraftBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/drafts/{id}`. `workflow` may have faults. `workflow_id` and `version`: what it was begun from.
-    `history`: the editor's way back and forth. `revision`: a name for this state of it, made up by whoever sends it.
-    `replaces`: only in the place of one of these revisions, or of nothing."""
+    """The body of `PUT /v1/drafts/{id}`.
+
+    - `workflow`: the workflow, which may have errors.
+    - `workflow_id`, `version`: the registered workflow that the draft is based on.
+    - `history`: the editor's undo and redo history.
+    - `revision`: an ID that the client chooses for this state of the draft.
+    - `replaces`: save only if the draft has one of these revisions, or does not exist yet.
+    """
 
     workflow: WorkflowObject
     workflow_id: WorkflowId | None = None
@@ -73,7 +78,7 @@ class DraftBody(Struct, frozen=True, forbid_unknown_fields=True):
     is_dry_run=True,
 )
 async def list_drafts(call: Call) -> AnyReply:
-    """The caller's drafts, the one that was changed last first."""
+    """List the caller's drafts, most recently changed first."""
     person = person_of(call.caller.subject)
     found = await call.call_leader(ListDrafts(call.caller.tenant, person, call.query().get("workflow", "")))
     drafts = [_draft_object(view, person) for view in found.drafts]
@@ -90,7 +95,7 @@ async def list_drafts(call: Call) -> AnyReply:
     is_dry_run=True,
 )
 async def get_draft(call: Call) -> AnyReply:
-    """A draft with what is drawn; somebody else's without its pinned values and its history."""
+    """Get a draft with its workflow. Another user's draft omits pinned values and history."""
     call.query()
     person = person_of(call.caller.subject)
     found = await call.call_leader(GetDraft(call.caller.tenant, person, _draft_id(call)))
@@ -115,7 +120,7 @@ async def get_draft(call: Call) -> AnyReply:
     is_dry_run=True,
 )
 async def put_draft(call: Call) -> AnyReply:
-    """Keep a drawing of up to 1 MiB, for 30 days after its last change."""
+    """Save a draft of up to 1 MiB. It is retained for 30 days after its last change."""
     id, fields = _draft_id(call), await call.read(DraftBody)
     if (fields.workflow_id is None) != (fields.version is None):
         raise invalid_value("version", "goes with `workflow_id`: give both, or neither for a new workflow")
@@ -147,7 +152,7 @@ async def put_draft(call: Call) -> AnyReply:
     is_dry_run=True,
 )
 async def discard_draft(call: Call) -> AnyReply:
-    """Discard one of the caller's own."""
+    """Discard one of the caller's own drafts."""
     text = call.query().get("revisions")
     if text is not None and not re.fullmatch(rf"{_WORD}(,{_WORD}){{0,{revisions_max - 1}}}", text):
         raise invalid_query("revisions", f"takes 1 to {revisions_max} revisions, each of {_WORD_TEXT}")

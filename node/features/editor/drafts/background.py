@@ -1,4 +1,4 @@
-"""The leader removes drafts whose time is up. Nobody sees them from that moment on; this frees their room."""
+"""Deletes expired drafts on the leader. They are hidden as soon as they expire; this frees their storage."""
 
 from __future__ import annotations
 
@@ -15,27 +15,27 @@ SWEEP_INTERVAL_S: Final = 600.0
 
 
 class DraftExpiryService(BackgroundService):
-    """Of one node."""
+    """Periodically deletes expired drafts while this node is the leader."""
 
     skip_on_witness = True
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         return cls(node.coordinator)
 
     def __init__(self, coordinator: Coordinator | None) -> None:
         self._coordinator = coordinator
 
     async def run(self) -> None:
-        """See Part."""
+        """Delete expired drafts every `SWEEP_INTERVAL_S`."""
         while True:
             await asyncio.sleep(SWEEP_INTERVAL_S)
-            with suppress(ThaiyyalError):  # the next look, or the next leader, does it
+            with suppress(ThaiyyalError):  # the next sweep or the next leader retries
                 await self.expire_drafts()
 
     async def expire_drafts(self) -> None:
-        """Raises what a proposal does."""
+        """Propose deleting each tenant's expired drafts. Errors of the proposal are raised."""
         leader = self._coordinator
         if leader is None or not leader.is_leading:
             return

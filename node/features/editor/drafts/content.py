@@ -1,4 +1,4 @@
-"""What is drawn, as a draft keeps it: its JSON as it was sent, compressed, as one value."""
+"""The stored form of a draft: its JSON exactly as sent, compressed into a single value."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.api.responses.problems import invalid_value
 from node.features.editor.drafts.state import DraftSummary
 from node.language import codec
 
-_SEPARATOR: Final = b"\0"  # in no text of JSON
+_SEPARATOR: Final = b"\0"  # cannot occur in JSON text
 _NAME_CHARS_MAX: Final = 200
 _PINNED: Final = "_samples"
 _fields_of: Final = msgspec.json.Decoder(dict[str, Raw]).decode
@@ -21,23 +21,26 @@ _items_of: Final = msgspec.json.Decoder(list[Raw]).decode
 
 
 class DraftContent(Struct, frozen=True):
-    """Texts of JSON. `history`: the editor's way back and forth, which the node does not read."""
+    """A draft's workflow and undo history as JSON texts. The node does not interpret the history."""
 
     workflow: bytes
     history: bytes = b"null"
 
     def pack(self) -> bytes:
-        """As a value."""
+        """Compress the content and encode it as a value."""
         return codec.encode(zlib.compress(self.workflow + _SEPARATOR + self.history))
 
     def without_private_data(self) -> DraftContent:
-        """The drawing alone: pinned values are somebody's real data, and the way back has what they took out."""
+        """Return the content that other users may see.
+
+        Pinned values are removed because they are real data, and the history because it has what the author deleted.
+        """
         fields = _fields_of(without_lone_surrogates(self.workflow))
         fields.pop(_PINNED, None)
         return DraftContent(msgspec.json.encode(fields))
 
     def summarize(self, workflow_id: str, version: int) -> DraftSummary:
-        """A drawing may have any fault, as long as it is an object. Raises ApiError."""
+        """Return the draft's summary. The workflow only has to be a JSON object. Raises `ApiError`."""
         if not self.workflow.startswith(b"{"):
             raise invalid_value("workflow", f"must be an object, not {json_kind(self.workflow)}")
         try:
@@ -57,12 +60,12 @@ class DraftContent(Struct, frozen=True):
 
     @property
     def size(self) -> int:
-        """In bytes, as it was sent."""
+        """The uncompressed size in bytes."""
         return len(self.workflow) + (0 if self.history == b"null" else len(self.history))
 
 
 def unpack_draft(value: bytes) -> DraftContent:
-    """Of `Content.packed`."""
+    """Decode a value that `DraftContent.pack` produced."""
     compressed = codec.decode(value)
     assert isinstance(compressed, bytes), "we have packed it"
     workflow, _, history = zlib.decompress(compressed).partition(_SEPARATOR)

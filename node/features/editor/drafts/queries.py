@@ -1,6 +1,7 @@
-"""What is asked about drafts: `/v1/drafts`.
+"""Leader queries and mutations for `/v1/drafts`.
 
-A draft of a registered workflow is there for all who may write it; one of a new workflow for its person alone.
+A draft of a registered workflow is visible to everyone who may write that workflow. A draft of a new workflow is
+visible only to its author.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class DraftView(Struct, frozen=True, array_like=True):
-    """Without what is drawn."""
+    """A draft's metadata, without its content."""
 
     id: str
     person: str
@@ -32,21 +33,21 @@ class DraftView(Struct, frozen=True, array_like=True):
 
 
 class DraftList(Struct, frozen=True, array_like=True):
-    """The one that was changed last is the first. `discarded`: ids of those that the person has had."""
+    """Drafts, most recently changed first. `discarded` has the IDs of the user's discarded drafts."""
 
     drafts: list[DraftView]
     discarded: list[str]
 
 
 class DraftWithContent(Struct, frozen=True, array_like=True):
-    """With what is drawn."""
+    """A draft's metadata and packed content."""
 
     view: DraftView
     content: Value
 
 
 class ListDrafts(Query[DraftList], frozen=True, tag=1):
-    """Those of a person; with `workflow_id` everybody's of that workflow."""
+    """Lists a user's drafts or, with `workflow_id`, all users' drafts of that workflow."""
 
     method = "engine.drafts"
     asked_by = "any node"
@@ -77,7 +78,7 @@ class ListDrafts(Query[DraftList], frozen=True, tag=1):
 
 
 class GetDraft(Query[DraftWithContent], frozen=True, tag=2):
-    """Raises NotFound."""
+    """Returns a draft with its content. Raises `NotFound`."""
 
     method = "engine.drafts"
     asked_by = "any node"
@@ -91,7 +92,7 @@ class GetDraft(Query[DraftWithContent], frozen=True, tag=2):
 
 
 class PutDraftMutation(Mutation[DraftView], frozen=True, tag=163):
-    """Raises Conflict, Overloaded."""
+    """Saves a draft. Raises `Conflict` or `Overloaded`."""
 
     asked_by = "any node"
     is_remembered = False
@@ -112,7 +113,7 @@ class PutDraftMutation(Mutation[DraftView], frozen=True, tag=163):
 
 
 class DiscardDraftMutation(Mutation[None], frozen=True, tag=164):
-    """Raises NotFound, Conflict."""
+    """Discards a draft. Raises `NotFound` or `Conflict`."""
 
     asked_by = "any node"
     tenant: str
@@ -138,7 +139,7 @@ def _check_access(leader: Coordinator, workflow_id: str) -> None:
 
 
 def _visible_draft(leader: Coordinator, tenant: str, person: str, id: str) -> StoredDraft:
-    """What is hidden is answered like what never was."""
+    """Return the draft, or raise the same `NotFound` whether it is hidden or does not exist."""
     draft, sees = DRAFTS.of(leader.state).get((tenant, id)), leader.authorizer.visibility_filter()
     if draft is not None and draft.content and not _is_expired(leader, draft):
         workflow_id = draft.about.workflow_id

@@ -1,10 +1,12 @@
-"""Drafts of workflows: each belongs to a tenant, and in it to one person.
+"""The replicated table of workflow drafts. Each draft belongs to one user of a tenant.
 
-Whoever writes a draft names the revision that they make, and those that it may take the place of. So two tabs do not
-write over each other, and a write whose answer was lost is no obstacle to the next one. A draft that was discarded
-leaves a mark: a browser that still has a copy tells by it whether to drop that, or to send it again after a restore.
+A write names its new revision and the revisions that it may replace. So two browser tabs do not overwrite each other,
+and a write whose response was lost does not block the next one.
 
-No line goes into the audit log: a draft changes nothing that runs, and is written all the time.
+A discarded draft leaves a tombstone. A browser that still has a copy uses it to decide whether to drop the copy, or to
+send it again after a restore.
+
+Drafts are not audited, because they affect nothing that runs and are written constantly.
 """
 
 from __future__ import annotations
@@ -25,7 +27,10 @@ DraftKey = tuple[str, str]  # (tenant, id)
 
 
 class DraftSummary(Struct, array_like=True, frozen=True, gc=False):
-    """What lists show of a draft. `workflow_id` and `version`: what it was begun from; "" and 0 for a new workflow."""
+    """The fields of a draft that lists show.
+
+    `workflow_id` and `version` identify the workflow that it is based on, or are "" and 0 for a new workflow.
+    """
 
     workflow_id: str
     version: int
@@ -35,7 +40,10 @@ class DraftSummary(Struct, array_like=True, frozen=True, gc=False):
 
 
 class StoredDraft(Struct, array_like=True, frozen=True, gc=False):
-    """It belongs to a tenant. `content`: a value, sealed where the tenant's are; empty once it was discarded."""
+    """A draft's row, which belongs to a tenant.
+
+    `content` is an encoded value, encrypted if the tenant's values are. It is empty in a tombstone.
+    """
 
     person: str
     revision: str
@@ -44,12 +52,12 @@ class StoredDraft(Struct, array_like=True, frozen=True, gc=False):
     content: bytes
 
     def is_expired(self, now: float, limits: DraftLimits) -> bool:
-        """Has it been left alone for too long?"""
+        """Return whether the draft has been unchanged for longer than the retention period."""
         return self.changed_at + limits.keep_s <= now
 
 
 class DraftRows(Rows[DraftKey, StoredDraft]):
-    """All of them, also by tenant."""
+    """All drafts, with an index by tenant."""
 
     __slots__ = ("_by_tenant",)
 
@@ -68,21 +76,21 @@ class DraftRows(Rows[DraftKey, StoredDraft]):
             del self._by_tenant[key[0]]
 
     def load(self, rows: Iterable[tuple[DraftKey, StoredDraft]]) -> None:
-        """See Rows."""
+        """Load stored rows and build the index."""
         for key, draft in rows:
             self[key] = draft
         self.changed = {}
 
     def of_tenant(self, tenant: str) -> Mapping[str, StoredDraft]:
-        """By id, in no order that replicas share."""
+        """Return a tenant's drafts by ID. The order may differ between replicas."""
         return self._by_tenant.get(tenant, {})
 
     def expired(self, now: float, limits: DraftLimits) -> list[DraftKey]:
-        """Those whose time is up."""
+        """Return the sorted keys of the expired drafts."""
         return sorted(key for key, draft in self.items() if draft.is_expired(now, limits))
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that the index matches the rows."""
         assert all(self._by_tenant.values())
         indexed = {(tenant, id): row for tenant, rows in self._by_tenant.items() for id, row in rows.items()}
         assert indexed == dict(self)
@@ -92,7 +100,7 @@ DRAFTS: Final = Table("drafts", "tenant TEXT, id TEXT, row BLOB", DraftRows, hom
 
 
 class PutDraft(InternalCommand, frozen=True, tag=163):
-    """Keep a draft. `replaces`: only in the place of one of these revisions, or of nothing; None: of any."""
+    """Saves a draft. If `replaces` is not None, an existing draft must have one of those revisions."""
 
     feature_level = 6
     tenant: str
@@ -137,7 +145,7 @@ class PutDraft(InternalCommand, frozen=True, tag=163):
 
 
 class DiscardDraft(InternalCommand, frozen=True, tag=164):
-    """Leave only a mark of it. `revisions`: only of one of these; None: of any."""
+    """Replaces a draft with a tombstone. If `revisions` is not None, the draft must have one of them."""
 
     feature_level = 6
     tenant: str
@@ -167,7 +175,7 @@ class DiscardDraft(InternalCommand, frozen=True, tag=164):
 
 
 class ExpireDrafts(InternalCommand, frozen=True, tag=165):
-    """Forget those of a tenant that were left alone for too long."""
+    """Deletes a tenant's expired drafts."""
 
     feature_level = 6
     tenant: str

@@ -1,4 +1,4 @@
-"""/v1/trials: what a step of a drawing sees, what an expression gives there, and running a part of the drawing."""
+"""The `/v1/trials` routes: preview a step's variables or an expression, and start test runs."""
 
 from __future__ import annotations
 
@@ -79,9 +79,14 @@ Item = ItemNumber | Annotated[list[ItemNumber], Meta(max_length=LOOP_DEPTH_MAX)]
 
 
 class LookBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`POST /v1/trials:look`. Values come from `inputs`, then the workflow's `_samples`, then `execution`: an id, or
-    several of which the first with a value counts. `item`: in a loop the number of the element; a list in nested ones.
-    `field`: of the step's data; in an expression of an array step the first element is seen."""
+    """The body of `POST /v1/trials:look`.
+
+    Values come from `inputs`, then from the workflow's `_samples`, then from `execution`.
+
+    - `execution`: an ID, or a list of IDs, of which the first that has a value is used.
+    - `item`: the index of the loop item, or a list of indexes for nested loops.
+    - `field`: a field of the step's data. The expression of an array step sees the first element.
+    """
 
     workflow: WorkflowObject
     step: ShortText
@@ -92,16 +97,20 @@ class LookBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class EvaluateBody(LookBody, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`POST /v1/trials:evaluate`: as for `:look`, and the text of the field."""
+    """The body of `POST /v1/trials:evaluate`: the same fields as for `:look`, plus the text to evaluate."""
 
     text: Annotated[str, Meta(max_length=text_chars_max)]
     kind: Literal["expression", "template"] = "expression"
 
 
 class TrialBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`POST /v1/trials`; values come as for `:look`. `up_to`: all that leads to the step runs, too. `to_end`: the whole
-    workflow runs, with those results of `execution` that still stand. `send`: the steps that may write.
-    `draft_of`: the steps have the rights of this workflow, for whoever may register it."""
+    """The body of `POST /v1/trials`. Values are resolved as for `:look`.
+
+    - `up_to`: also run everything that leads to the step.
+    - `to_end`: run the whole workflow, reusing the results of `execution` that are still valid.
+    - `send`: the steps that are allowed to write.
+    - `draft_of`: run with the permissions of this workflow. The caller must be allowed to register it.
+    """
 
     workflow: WorkflowObject
     step: ShortText | None = None
@@ -117,7 +126,7 @@ class TrialBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class SampleBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """`POST /v1/trials:sample`."""
+    """The body of `POST /v1/trials:sample`: a workflow and the sample to run it on."""
 
     workflow: WorkflowObject
     sample: Annotated[
@@ -141,9 +150,9 @@ class SampleBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     resource=CHECKED_ON_LOOKUP,
 )
 async def look(call: Call) -> AnyReply:
-    """What an expression of a step sees, with the values that are known.
+    """Preview the variables that a step's expressions can read, with their known values.
 
-    It changes nothing, and works while the workflow has faults.
+    This changes nothing, and works even if the workflow has errors.
     """
     await call.check(Permission.READ, SOME)
     fields = await call.read(LookBody)
@@ -160,9 +169,9 @@ async def look(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def evaluate(call: Call) -> AnyReply:
-    """The value that an expression or template has in a step, or why it has none.
+    """Evaluate an expression or template in a step, or explain why it has no value.
 
-    It changes nothing. Secrets are `***`.
+    This changes nothing. Secrets are shown as `***`.
     """
     await call.check(Permission.READ, SOME)
     fields = await call.read(EvaluateBody)
@@ -175,9 +184,9 @@ async def evaluate(call: Call) -> AnyReply:
 async def _derive_test_run(
     call: Call, fields: TrialBody
 ) -> tuple[DerivedTestRun, WorkflowClassification | None, tuple[bytes, ...]]:
-    """(what is to be started, its marks, the rows of keys that its values come from)."""
+    """Return the test run to start, its classification, and the key rows of its source executions."""
     task = "to_end" if fields.to_end else "up_to" if fields.up_to else "step"
-    with acting_as(replace(call.caller, wants_masks=False, carries=0)):  # these values are for its steps
+    with acting_as(replace(call.caller, wants_masks=False, carries=0)):  # unmasked: only the steps see them
         test_run, runs = await _run_job(call, DerivedTestRun, fields, task=task, send=tuple(fields.send))
     classification = await classify_test_run(call, test_run, runs, fields.draft_of or "")
     return test_run, classification, tuple(run.row for run in runs if run.row)
@@ -202,17 +211,18 @@ async def _classify_body(call: Call, body: bytes) -> BodyClassification:
     resource=CHECKED_ON_LOOKUP,
 )
 async def start_test_run(call: Call) -> AnyReply:
-    """Run one step of a workflow, all up to it, or all that a correction changes; what would write is refused first.
+    """Start a test run of one step, of everything up to it, or of everything that an edit affects.
 
-    It is an execution of a workflow that is sent along, and judged as one.
+    It is rejected if a step that is not listed in `send` would write. A test run is an execution of an inline workflow,
+    and is authorized as one.
     """
     approval_needed: AgreementNeeded | None = None
     try:
         await call.check_inline_workflow()
     except AgreementNeeded as error:
-        approval_needed = error  # nobody is asked to agree to what would be refused
+        approval_needed = error  # validate first, so that nobody is asked to approve an invalid request
     fields = await call.read(TrialBody)
-    if call.node.level() < 6:  # an earlier leader would run it as any execution
+    if call.node.level() < 6:  # an older leader would treat it as a normal execution
         raise Conflict(
             "a trial needs feature level 6 of the cluster: upgrade the nodes that `status` names first"
         )
@@ -256,7 +266,7 @@ async def start_test_run(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_test_run(call: Call) -> AnyReply:
-    """The results of the steps that a trial ran, in loops those for its item."""
+    """Get the step results of a test run. Steps in loops report the result for the selected item."""
     wait_s = call.query().number("wait_s")
     view = await call.node.engine.get(await execution_id_of(call), steps=True, wait_s=wait_s)
     if TEST_RUN_TAG not in view.tags:
@@ -274,11 +284,12 @@ async def get_test_run(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def start_on_sample(call: Call) -> AnyReply:
-    """Run a whole workflow on a sample, which answers for all steps with an effect: nothing is sent.
+    """Run a whole workflow on a sample, which mocks all steps with effects so that nothing is sent.
 
-    It is an execution of a workflow that is sent along, and judged as one. 202: it has not ended within `wait_s`.
+    This is an execution of an inline workflow, and is authorized as one. Returns 202 if it has not ended within
+    `wait_s`.
     """
-    with suppress(AgreementNeeded):  # that is said when the trial is known to be in order
+    with suppress(AgreementNeeded):  # raised later, once the request is known to be valid
         await call.check_inline_workflow()
     fields = await call.read(SampleBody)
     key = key_as_sent(call, fields.idempotency_key)
@@ -296,7 +307,7 @@ async def start_on_sample(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_verdict(call: Call) -> AnyReply:
-    """What a trial on a sample has come to: each step's value, the way, and how it differs from what was expected."""
+    """Get the verdict of a sample run: step values, the path taken, and differences from the expectation."""
     wait_s = call.query().number("wait_s")
     return verdict_reply(await wait_for_verdict(call, await execution_id_of(call), wait_s=wait_s))
 
@@ -304,7 +315,7 @@ async def get_verdict(call: Call) -> AnyReply:
 async def _run_job(
     call: Call, kind: type[T], fields: LookBody | TrialBody, **task: Any
 ) -> tuple[T, list[RunOutline]]:
-    """By a process of its own, which asks for the values that it needs."""
+    """Run a job in a subprocess, which requests recorded values as it needs them."""
 
     async def fetch(request: ValuesRequest) -> SourceExecutionValues:
         return await call.call_leader(
@@ -340,7 +351,10 @@ async def _run_job(
 
 
 async def _outline(call: Call, given: str, *, is_copied: bool) -> RunOutline:
-    """`is_copied`: its values become those of a trial, which all see who see workflows that are sent along."""
+    """Return the outline of a source execution.
+
+    `is_copied` means that its values go into a test run, which is visible to everyone who can see inline workflows.
+    """
     execution_id = await resolve_execution_id(call.call_leader, given)
     found = await call.call_leader(GetSourceExecutionValues(execution_id))
     if is_copied and found.hidden_from_viewers:
@@ -358,7 +372,7 @@ async def _outline(call: Call, given: str, *, is_copied: bool) -> RunOutline:
 
 
 async def _digest(call: Call, fields: TrialBody, classification: WorkflowClassification | None) -> bytes:
-    """A repetition is told by what was sent: values that are computed may differ, as `now()` does."""
+    """Return the idempotency digest. It covers the request, because computed values such as `now()` vary."""
     sent = msgspec.json.encode(replace(fields, wait_s=0.0, idempotency_key=None))
     if classification is not None and call.node.opening.may_have_marks(call.caller.tenant, or_unheard=True):
         return (
@@ -371,7 +385,7 @@ async def _digest(call: Call, fields: TrialBody, classification: WorkflowClassif
 
 
 def _with_source_paths(error: ThaiyyalError, source_paths: dict[str, str]) -> ThaiyyalError:
-    """With the places that its problems have in what was sent."""
+    """Rewrite the paths in the error to refer to the workflow that the caller sent."""
     if not isinstance(error, RequestInvalid):
         return error
 

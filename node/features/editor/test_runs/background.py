@@ -1,5 +1,7 @@
-"""The processes that compute for editors (`computing.py`): started when somebody asks, ended when nobody has for a
-while. A node at which nobody draws has none."""
+"""The pool of subprocesses (`job_process.py`) that evaluate workflows for the editor.
+
+They are started on demand and stopped when idle, so a node that nobody edits on has none.
+"""
 
 from __future__ import annotations
 
@@ -35,13 +37,16 @@ log = logging.getLogger(__name__)
 
 processes_max: Final = 2
 jobs_max: Final = 64
-"""That run or wait; one more is refused."""
+"""The limit on running and queued jobs. Further ones are rejected."""
 jobs_of_caller_max: Final = 32
-"""A form asks for all its fields at once."""
+"""The limit per caller. It is high because a form previews all its fields at once."""
 answer_s_max: Final = 15.0
-"""For each message of a process. Its own bounds end a job long before, unless it is stuck in one operation."""
+"""The timeout for each message from a subprocess.
+
+The subprocess's own limits end a job much earlier, unless it is stuck in a single operation.
+"""
 fetched_bytes_max: Final = 64 * 1024 * 1024
-"""Of executions' values, for one job."""
+"""The limit on the recorded values that one job may fetch."""
 IDLE_S: Final = 300.0
 
 _decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
@@ -50,15 +55,15 @@ ValueFetcher = Callable[[ValuesRequest], Awaitable[SourceExecutionValues]]
 
 
 class _ProcessLost(Exception):
-    """A process has ended before its answer."""
+    """A subprocess exited before it responded."""
 
 
 class EditorProcessPool(SampleRunBuilder):
-    """Owner of the processes, and of the turns at them."""
+    """Owns the subprocesses and queues jobs for them."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """Nothing is started yet."""
+        """Create an empty pool."""
         return cls()
 
     def __init__(self) -> None:
@@ -69,7 +74,7 @@ class EditorProcessPool(SampleRunBuilder):
         self._was_used = False
 
     async def on_sample(self, call: Call, workflow: bytes, sample: bytes) -> tuple[bytes, bytes]:
-        """See Deriver."""
+        """Build a sample run in a subprocess. See `SampleRunBuilder`."""
         own = call.server.singleton(PythonStepInfo)
         job = SampleJob(
             workflow=workflow,
@@ -86,7 +91,7 @@ class EditorProcessPool(SampleRunBuilder):
     async def run_for_call(
         self, call: Call, job: EditorJob | SampleJob, fetch: ValueFetcher
     ) -> EditorJobResult:
-        """As `carry_out`, in the turn of the caller. Raises ApiError for one that is refused."""
+        """Run a job that counts against the caller's limit. Raises `ApiError` if the job is rejected."""
         result = await self.run_job(job, fetch, who=f"{call.caller.tenant} {call.caller.subject}")
         if isinstance(result, EditorJobRejected):
             problems = [Problem(path, message) for path, message in result.problems]
@@ -94,7 +99,10 @@ class EditorProcessPool(SampleRunBuilder):
         return result
 
     async def run_job(self, job: EditorJob | SampleJob, fetch: ValueFetcher, *, who: str) -> EditorJobResult:
-        """Raises Overloaded, Unavailable, TooLarge, and what `fetch` raises."""
+        """Queue a job and return its result.
+
+        Raises `Overloaded`, `Unavailable`, `TooLarge`, or any error of `fetch`.
+        """
         wait = "wait to be computed at this node; ask again in a moment"
         if self._jobs.get(who, 0) >= jobs_of_caller_max:
             raise Overloaded(f"{jobs_of_caller_max} expressions of yours {wait}", limit="jobs_of_caller_max")
@@ -103,7 +111,8 @@ class EditorProcessPool(SampleRunBuilder):
         self._jobs[who] = self._jobs.get(who, 0) + 1
         try:
             await self._slots.acquire()
-            # Who types gives up most requests. The job then ends by itself, and its process serves the next one.
+            # While a user types, most requests are abandoned. The job still runs to its end, so that its process can be
+            # reused.
             task = asyncio.create_task(self._run_in_slot(job, fetch), name="trials.compute")
             self._tasks.add(task)
             task.add_done_callback(self._release_slot)
@@ -117,15 +126,13 @@ class EditorProcessPool(SampleRunBuilder):
         self._tasks.discard(task)
         self._slots.release()
         if not task.cancelled():
-            task.exception()  # whoever asked has it, or has gone
+            task.exception()  # the caller has received it, or is gone
 
     async def _run_in_slot(self, job: EditorJob | SampleJob, fetch: ValueFetcher) -> EditorJobResult:
         self._was_used = True
         self._idle = [process for process in self._idle if process.returncode is None]
         if self._idle:
-            with contextlib.suppress(
-                _ProcessLost
-            ):  # it may have died while it was idle, and a job changes nothing
+            with contextlib.suppress(_ProcessLost):  # it may have died while idle, and jobs are safe to retry
                 return await self._compute(self._idle.pop(), job, fetch)
         try:
             return await self._compute(await _start_process(), job, fetch)
@@ -147,7 +154,7 @@ class EditorProcessPool(SampleRunBuilder):
         return result
 
     async def run(self) -> None:
-        """Ends the processes that nobody needs."""
+        """Periodically stop the subprocesses if the pool has been unused."""
         while True:
             self._was_used = False
             await asyncio.sleep(IDLE_S)
@@ -155,7 +162,7 @@ class EditorProcessPool(SampleRunBuilder):
                 await helper_process.kill_helper(self._idle.pop())
 
     async def close(self) -> None:
-        """Ends all."""
+        """Cancel all jobs and stop all subprocesses."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -1,6 +1,6 @@
-"""A trial is marked as its drawing is, and as the executions are that it takes values from.
+"""Derives a test run's data classification from its workflow and from its source executions.
 
-Its definition declares no inputs, and what its steps are given may be computed of anything: that has all classes.
+Its definition declares no inputs. Provided step values may be computed from anything, so they get all data classes.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ from node.values.references import fields_of, text_of_element
 async def classify_test_run(
     call: Call, test_run: DerivedTestRun, runs: Sequence[RunOutline], draft_of: str
 ) -> WorkflowClassification | None:
-    """By which its inputs are sealed; None: nothing is marked."""
+    """Return the classification used to encrypt the test run's inputs, or None if nothing is classified."""
     classification, tenant = test_run.classification, call.caller.tenant
     if (
         classification is not None
         and not (classification.subjects or classification.inputs)
         and call.node.level() < 8
     ):
-        classification = None  # until then a `class` at a step is an editor's key
+        classification = None  # below feature level 8, a step's `class` is just an editor key
     if call.node.opening.may_have_marks(tenant, or_unheard=True):
-        with suppress(RequestInvalid):  # the start says it, with the places of the drawing
+        with suppress(RequestInvalid):  # starting it reports the error, with paths in the user's workflow
             classification = merge_classifications(
                 classification,
                 await call.call_leader(

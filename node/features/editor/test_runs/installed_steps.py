@@ -1,4 +1,4 @@
-"""What a process that computes is told of the steps which are not built in."""
+"""Describes the package steps and Python steps of a node for the editor's subprocesses."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ _NAME: Final = re.compile(rb':\s{0,100}"([a-z][a-z0-9_.-]{0,127})"')
 
 
 async def packages_for(call: Call, workflow: bytes) -> list[PackageDescription]:
-    """Each with the steps whose names stand anywhere in the text, which is not parsed in this process."""
+    """Return all packages, each reduced to the steps whose names appear in the workflow's text.
+
+    The text is only scanned, because it is not parsed in the node's process.
+    """
     installed = await call.node.catalog.shelf()
     words = (
         await asyncio.to_thread(lambda: {each[1] for each in _NAME.finditer(workflow)})
@@ -32,7 +35,7 @@ async def packages_for(call: Call, workflow: bytes) -> list[PackageDescription]:
 
 
 class PythonStepInfo:
-    """They are loaded when the node starts."""
+    """Caches facts about the node's Python steps, which are loaded once at startup."""
 
     def __init__(self) -> None:
         self._effects: dict[str, str] | None = None
@@ -55,7 +58,7 @@ class PythonStepInfo:
         return self._effects
 
     def connected(self, call: Call) -> list[str]:
-        """Those that take a connection."""
+        """Return the names of the Python steps that take a connection."""
         return [
             each["name"] for each in call.node.step_types() if each.get("user") and each.get("connection")
         ]

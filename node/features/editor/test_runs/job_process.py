@@ -1,7 +1,7 @@
-"""The process that reads drawings and computes their expressions for a node: jobs on stdin, answers on stdout.
+"""The subprocess that evaluates editor workflows. It reads jobs on stdin and writes results to stdout.
 
-Whatever an expression does, it does it here: with bounds on memory and processor time, and to be killed by the node
-when those do not end it. It has no secrets, no keys and no user's code, and keeps no value from job to job.
+Expressions run only here, under memory and CPU time limits. The node kills the process if those limits do not stop it.
+It has no secrets, keys or user code, and retains no values between jobs.
 """
 
 from __future__ import annotations
@@ -61,14 +61,14 @@ from thaiyyal.host.limits import confine
 
 memory_bytes_max: Final = 1024**3
 evaluation_s_max: Final = 0.5
-"""Processor time of one expression or step."""
+"""The CPU time limit of one expression or step."""
 job_s_max: Final = 2.0
-"""Of all those of a job."""
-_STEPS_PER_REQUEST: Final = 200  # results in one question: each has up to 32 KiB in the leader's answer
+"""The CPU time limit of all expressions and steps in one job."""
+_STEPS_PER_REQUEST: Final = 200  # each result takes up to 32 KiB in the leader's response
 
 
 class _CpuBudget:
-    """The processor time of one job. Only what computes is interrupted, never a message."""
+    """Enforces the CPU time limit of one job. Only computations are interrupted, never message I/O."""
 
     def __init__(self) -> None:
         self._left_s = job_s_max
@@ -186,7 +186,7 @@ def _editor_workflow(job: EditorJob) -> EditorWorkflow:
 
 
 def _original_workflow(definition: bytes) -> Mapping[str, Any]:
-    """Nothing where it cannot be read: then no result stands."""
+    """Return the user's workflow from a definition, or {} if it is unreadable, so that no result is reused."""
     try:
         tree = parse_workflow_json(definition)
     except LoadError:
@@ -221,10 +221,10 @@ def _request_values(request: ValuesRequest) -> SourceExecutionValues:
 
 
 def main() -> None:
-    """Its argument is the id of the node's process."""
+    """Process jobs until stopped. The command-line argument is the PID of the node."""
     confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=memory_bytes_max, open_files_max=64)
-    os.nice(5)  # steps of executions, and the node itself, go first
-    logging.disable()  # what `log` steps say
+    os.nice(5)  # workflow steps and the node itself have priority
+    logging.disable()  # silences `log` steps
     signal.signal(signal.SIGPROF, _interrupt)
     write_to_node(EditorProcessReady())
     while True:

@@ -1,4 +1,4 @@
-"""Between a node and a process that computes for it: a job, what that wants on the way, and how it ends."""
+"""The messages between a node and an editor subprocess: jobs, requests for values, and results."""
 
 from __future__ import annotations
 
@@ -11,23 +11,25 @@ from node.language.messages import WorkflowClassification
 from node.language.packages.descriptions import PackageDescription, Schema
 
 message_bytes_max: Final = 96 * 1024 * 1024
-"""A drawing twice, and the biggest inputs."""
+"""The message size limit, which fits two copies of a workflow and the largest inputs."""
 
 
 class RunOutline(Struct, frozen=True):
-    """An execution whose values count. `types`: of its steps that have a result."""
+    """An execution that supplies values. `types` maps each step that has a result to its type."""
 
     id: str
     types: dict[str, str]
     is_whole: bool
-    classification: WorkflowClassification | None = msgspec.field(
-        default=None, name="marks"
-    )  # see `questions.Values`
+    # see `SourceExecutionValues`
+    classification: WorkflowClassification | None = msgspec.field(default=None, name="marks")
     row: bytes = b""
 
 
 class EditorJob(Struct, frozen=True, kw_only=True, tag=True):
-    """`workflow` and `inputs` are JSON as it was sent. `own`: the effect of each Python step."""
+    """A request for a preview or for the definition of a test run.
+
+    `workflow` and `inputs` are JSON as the caller sent it. `own` gives the effect of each Python step.
+    """
 
     task: Literal["look", "expression", "template", "step", "up_to", "to_end"]
     workflow: bytes
@@ -39,12 +41,15 @@ class EditorJob(Struct, frozen=True, kw_only=True, tag=True):
     text: str = ""
     field: str = ""
     send: tuple[str, ...] = ()
-    packages: list[PackageDescription] = []  # those whose steps it may have, as `Packages` orders them
-    with_code: dict[str, Schema] = {}  # of the data of those in `own` that have Code
+    packages: list[PackageDescription] = []  # those that it may use, in the order of `Packages`
+    with_code: dict[str, Schema] = {}  # data schemas of the Python steps with `Code` fields
 
 
 class SampleJob(Struct, frozen=True, kw_only=True, tag=True):
-    """It ends with `Derived`, or is refused. As `Job`; `connected`: those of `own` that take a connection."""
+    """A request for the definition of a sample run. The result is a `DerivedTestRun` or a rejection.
+
+    The fields are as in `EditorJob`. `connected` lists the Python steps that take a connection.
+    """
 
     workflow: bytes
     sample: bytes
@@ -59,7 +64,7 @@ class EditorProcessReady(Struct, frozen=True, tag=True):
 
 
 class ValuesRequest(Struct, frozen=True, tag=True):
-    """It is answered by `questions.Values`."""
+    """Asks the node for recorded values, which it returns as `SourceExecutionValues`."""
 
     execution_id: str
     steps: tuple[str, ...]
@@ -68,26 +73,25 @@ class ValuesRequest(Struct, frozen=True, tag=True):
 
 
 class PreviewResponse(Struct, frozen=True, tag=True):
-    """The body of the answer."""
+    """The JSON body of a preview's API response."""
 
     json: bytes
 
 
 class DerivedTestRun(Struct, frozen=True, tag=True):
-    """What is to be started; see `workflow.trials.derive.Trial`."""
+    """The encoded form of a `TestRunDefinition`, ready to be started."""
 
     definition: bytes
     inputs: bytes
     places: dict[str, str]
     corrects: str | None
-    classification: WorkflowClassification | None = msgspec.field(
-        default=None, name="marks"
-    )  # of the drawing
+    # of the whole editor workflow
+    classification: WorkflowClassification | None = msgspec.field(default=None, name="marks")
     workflow_id: str = ""
 
 
 class EditorJobRejected(Struct, frozen=True, tag=True):
-    """`code`: of the API; `problems`: (path, message)."""
+    """The job was rejected. `code` is an API error code, and `problems` holds (path, message) pairs."""
 
     code: str
     message: str

@@ -1,4 +1,4 @@
-"""What the routes of trials answer."""
+"""The OpenAPI response schemas of the test run routes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is asked of an execution whose values a drawing is tried on."""
+"""The leader query that reads an execution's values for previews and test runs."""
 
 from __future__ import annotations
 
@@ -27,8 +27,11 @@ if TYPE_CHECKING:
 
 
 class SourceExecutionValues(Struct, frozen=True, array_like=True):
-    """`types`: of the steps that have a result, if nothing else was asked for. The rest as far as it was.
-    `kept_from_viewers`: its workflow, if rules hide that from viewers who would see a trial."""
+    """The requested parts of an execution.
+
+    If no part was requested, `types` maps each step that has a result to its type. `hidden_from_viewers` is the
+    workflow ID if policies hide the workflow from viewers who could see a test run.
+    """
 
     types: dict[str, str]
     tags: dict[str, str]
@@ -36,14 +39,13 @@ class SourceExecutionValues(Struct, frozen=True, array_like=True):
     inputs: BigValue | None
     definition: Plain
     hidden_from_viewers: str = msgspec.field(default="", name="kept_from_viewers")
-    classification: WorkflowClassification | None = msgspec.field(
-        default=None, name="marks"
-    )  # the classes of its inputs; all that it has stand as those of a step ""
-    row: Plain = b""  # of its keys, while it has any
+    # the data classes of its inputs; all its data classes are listed under the step ""
+    classification: WorkflowClassification | None = msgspec.field(default=None, name="marks")
+    row: Plain = b""  # its key row, while it has keys
 
 
 class GetSourceExecutionValues(Query[SourceExecutionValues], frozen=True):
-    """Some of what an execution has recorded: so nothing else is opened. Raises NotFound."""
+    """Returns selected values of an execution, so that nothing else is decrypted. Raises `NotFound`."""
 
     method = "engine.values"
     asked_by = "any node"
@@ -51,7 +53,7 @@ class GetSourceExecutionValues(Query[SourceExecutionValues], frozen=True):
     steps: tuple[str, ...] = ()
     inputs: bool = False
     definition: bool = False
-    is_whole: bool = False  # masks will not do: `ask` raises Forbidden
+    is_whole: bool = False  # raise `Forbidden` instead of masking values
 
     async def execute(self, leader: Coordinator) -> SourceExecutionValues:
         x, plan = await leader.live_or_ended(self.execution_id)
@@ -77,14 +79,18 @@ def _classification_of(
     inputs = classes_of_inputs(
         classification_of(state, x.tenant, x.workflow_id, plan) or WorkflowClassification(), x, row.classes
     )
-    if TEST_RUN_TAG in x.tags:  # its definition does not say them, and a reference does not show them
+    # neither a test run's definition nor a payload reference shows the data classes
+    if TEST_RUN_TAG in x.tags:
         big = [name for name, value in fields_of(x.context or b"\x80") or () if REFERENCE_MARKER in value]
         inputs |= {text_of_element(name) or "": row.classes for name in big}
     return WorkflowClassification((), inputs, {"": row.classes}), x.key_rows[0]
 
 
 def _is_hidden_from_viewers(leader: Coordinator, workflow_id: str) -> bool:
-    """Asked of a viewer who is in no group and whom no rule names: not everybody who might come is known."""
+    """Return whether a viewer can read inline workflows but not this workflow.
+
+    Not all users are known in advance, so this tests a viewer who is in no group and whom no policy names.
+    """
     caller = current_caller()
     if caller is None or not caller.asks:
         return False

@@ -1,4 +1,4 @@
-"""A trial as whoever drew it thinks of it: without the steps that only its definition has. Pure."""
+"""Renders a test run in terms of the user's workflow, without its synthetic steps. No I/O."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _NUMBER: Final = re.compile(r"\[\d+\](?:\.|$)")
 
 
 def render_test_run(view: ExecutionView) -> dict[str, Any]:
-    """Of an execution with its steps."""
+    """Return the API object for a test run. `view` must include its steps."""
     tested_step, steps = view.tags[TEST_RUN_TAG], view.steps or []
     item = max([parse_loop_id(step.id) or () for step in steps], key=len, default=())
     given = [s.id for s in steps if s.type in (GIVEN, REUSED) and s.status in ("completed", "failed")]
@@ -51,14 +51,17 @@ def render_test_run(view: ExecutionView) -> dict[str, Any]:
 
 
 def _mask_in(loop: Any) -> str:
-    """What stands for the results of a loop around the step, which are objects for who may read them."""
+    """Return the mask that replaces a synthetic loop's results, or "" if the caller may read them."""
     iterations = loop.get("results") if isinstance(loop, dict) else loop
     found = iterations[0] if isinstance(iterations, list) and iterations else iterations
     return found if isinstance(found, str) else ""
 
 
 def _error(error: StepError, item: Path, loops: dict[int, str]) -> dict[str, Any]:
-    """With the loops and the numbers of items that the drawing has. `loops`: those around the step, by their depth."""
+    """Render an error with the loop IDs and item indexes of the user's workflow.
+
+    `loops` holds the loops that enclose the step, by depth.
+    """
     found = error_object(error)
     if item and error.path:
         path = [*item[: len(error.path)], *error.path[len(item) :]]

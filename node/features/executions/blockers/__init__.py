@@ -1,1 +1,4 @@
-"""Lists everything that rejects new executions or keeps accepted work from starting."""
+"""Lists everything that rejects new executions or keeps accepted work from starting.
+
+Start with `queries.py`, which fills a report (`report.py`) from `conditions.py` and `waiting_executions.py`.
+"""

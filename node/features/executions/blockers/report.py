@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 BLOCKERS_MAX: Final = 200
-"""Blockers in one response."""
+"""The most blockers in one response."""
 
 
 class Blocker(Struct, array_like=True):

@@ -1,4 +1,4 @@
-"""/v1/executions/{id}/pause and its like: what people and programs do to one execution."""
+"""The routes that control one execution, such as /v1/executions/{id}/pause."""
 
 from __future__ import annotations
 
@@ -77,16 +77,21 @@ _EMPTY: Final = b"\x80"
 
 
 class CancelBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions/{id}/cancel`."""
+    """The body of `POST /v1/executions/{id}/cancel`."""
 
     reason: ReasonText = ""
 
 
 class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions/{id}/signals/{name}`. Under a `key` the signal counts once, however often it is sent.
-    With `step`, and in a loop `path`, it is for that one alone, which has to wait for it. To decide an approval in
-    a loop, send `step` and `path`, or a `key`, so that a repeated request cannot decide the next round. With
-    `require_path`, such an approval refuses a signal without `path`, unless only its first round is waiting."""
+    """The body of `POST /v1/executions/{id}/signals/{name}`.
+
+    Requests with the same `key` deliver the signal only once. With `step` (and `path` in a loop), the signal goes only
+    to that step, which must be waiting for it.
+
+    To decide an approval in a loop, send `step` and `path`, or a `key`, so that a repeated request cannot decide the
+    next round. With `require_path`, such an approval rejects a signal without `path`, unless only its first round is
+    waiting.
+    """
 
     payload: Annotated[Raw, Meta(description="Any JSON value; null without one.")] | UnsetType = UNSET
     key: ShortText | None = None
@@ -96,7 +101,10 @@ class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions/{id}/steps/{step}/skip`. `value` is taken as the step's result; `path`: its loop path."""
+    """The body of `POST /v1/executions/{id}/steps/{step}/skip`.
+
+    `value` becomes the step's result. `path` selects the iteration of a step in a loop.
+    """
 
     value: AnyValue | UnsetType = UNSET
     path: LoopPath = []
@@ -106,9 +114,12 @@ class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ForkBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions/{id}/fork`: from the state after the event `at`, or from a step, in a loop with its `path`.
-    `inputs` replaces the inputs; `results` gives results, named like `discount[2]` in a loop. `workflow` or `version`
-    is another definition."""
+    """The body of `POST /v1/executions/{id}/fork`.
+
+    The fork starts from the state after the event `at`, or from `from_step` (with `path` in a loop). `inputs` replaces
+    the inputs. `results` supplies step results, named like `discount[2]` in a loop. `workflow` or `version` selects a
+    different definition.
+    """
 
     from_step: ShortText | None = None
     inputs: InputsObject | UnsetType = UNSET
@@ -131,7 +142,7 @@ _EXECUTION: Final = {200: "Execution", 202: "Execution"}
 
 
 def _operation_route(request: str, name: str, body: type[Struct] = OperationBody, value: str = "") -> Route:
-    """`value`: the field of the body that enters the execution."""
+    """Return the route of an operation. `value` names the body field whose data enters the execution."""
     return Route(
         request,
         name,
@@ -148,7 +159,7 @@ def _operation_route(request: str, name: str, body: type[Struct] = OperationBody
 
 @_operation_route("POST /v1/executions/{id}/cancel", "cancelExecution", CancelBody)
 async def cancel(call: Call) -> AnyReply:
-    """Cancel; 202 when `cancelling` is durable, 200 when it has ended already."""
+    """Cancel an execution. The response is 202 once `cancelling` is durable, or 200 if it has ended by then."""
     fields = await call.read(CancelBody)
     view = await call.call_leader(CancelExecution(await execution_id_of(call), reason=fields.reason))
     return execution_reply(view)
@@ -163,13 +174,13 @@ async def cancel(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def why(call: Call) -> AnyReply:
-    """Why each of its steps does not go on, and what would change it; and what its steps were refused."""
+    """Explain why each step is waiting and how to unblock it, and list any access that steps were denied."""
     why = await call.call_leader(ExplainExecution(await execution_id_of(call)))
     return Reply(as_json(_why_object(why) | {"refused": await _access_denials(call, why.execution_id)}))
 
 
 async def _access_denials(call: Call, execution_id: str) -> list[dict[str, Any]]:
-    """Each thing once for a step. The rest is told also where these cannot be had."""
+    """Return the distinct access denials of each step. If they are unavailable, return [], so `why` still works."""
     try:
         services = [
             service for service in call.node.background.values() if isinstance(service, StepRefusalSource)
@@ -187,14 +198,17 @@ async def _access_denials(call: Call, execution_id: str) -> list[dict[str, Any]]
 
 @_operation_route("POST /v1/executions/{id}/pause", "pauseExecution")
 async def pause(call: Call) -> AnyReply:
-    """Hand out nothing more of it; what runs goes on, timers and signals are taken; 202 when that is durable."""
+    """Pause an execution. The response is 202 once the pause is durable.
+
+    No new tasks are dispatched. Running steps continue, and timers and signals are still processed.
+    """
     fields = await call.read(OperationBody)
     return await _operate(call, PauseOperation(fields.by, fields.reason), fields.key)
 
 
 @_operation_route("POST /v1/executions/{id}/resume", "resumeExecution")
 async def resume(call: Call) -> AnyReply:
-    """Go on with a paused execution; 202 when that is durable, 409 when it is not paused."""
+    """Resume a paused execution. The response is 202 once that is durable, or 409 if it is not paused."""
     fields = await call.read(OperationBody)
     return await _operate(call, ResumeOperation(fields.by, fields.reason), fields.key)
 
@@ -228,9 +242,9 @@ async def retry(call: Call) -> AnyReply:
 
 @_operation_route("POST /v1/executions/{id}/steps/{step}/skip", "skipStep", SkipBody, "value")
 async def skip(call: Call) -> AnyReply:
-    """Take a value as the result of a step that waits or has failed, and go on.
+    """Skip a waiting or failed step, use the given value as its result, and continue.
 
-    409 when the step runs, is done, or has not been reached.
+    The response is 409 if the step is running, has finished, or has not been reached.
     """
     fields = await call.read(SkipBody)
     value = _NIL if fields.value is UNSET else encode_raw_json(bytes(fields.value), "value")
@@ -251,9 +265,10 @@ async def skip(call: Call) -> AnyReply:
     row="executions id",
 )
 async def fork(call: Call) -> AnyReply:
-    """Start an execution with the results that this one had at an event, or before a step; this one is kept.
+    """Start a new execution from the results that this one had at an event or before a step.
 
-    A dry run answers 200 with what would be kept and run, and waits for nobody's agreement.
+    The original is not changed. A dry run needs no approval, and responds with 200 and the steps that would be reused
+    and run.
     """
     fields = await call.read(ForkBody)
     _check_fork(fields)
@@ -296,7 +311,7 @@ async def fork(call: Call) -> AnyReply:
 
 
 def _check_fork(fields: ForkBody) -> None:
-    """Raises ApiError for what the types of its fields do not say."""
+    """Raise `ApiError` for an invalid combination of fields."""
     if fields.at is None and fields.from_step is None:
         text = "give `from_step`, or `at`: the number of an event"
         raise ApiError("missing_field", text, problems=[Problem(path="from_step", message=text)])
@@ -315,9 +330,10 @@ def _forecast_object(forecast: ForkPreview) -> dict[str, Any]:
 
 @_operation_route("POST /v1/executions/{id}/signals/{name}", "signalExecution", SignalBody, "payload")
 async def signal(call: Call) -> AnyReply:
-    """Hand a value to the step that waits for this signal, now or later; 202 when that is durable. An approval takes
-    `{"approved": true}` or `{"approved": false}`, with a `comment` if you like, of those who may decide; one
-    with choices takes `{"choice": …}`, and the answers to a form stand beside that.
+    """Send a signal to the step that waits for it, now or later. The response is 202 once it is durable.
+
+    An approval accepts `{"approved": true}` or `{"approved": false}` from its approvers, with an optional `comment`. An
+    approval with choices accepts `{"choice": …}`. Form fields go in the same object.
 
     The status is 409 if the execution has ended, or if an approval is past its first round and is not waiting. It is
     429 if the execution has too many unread signals.
@@ -332,7 +348,7 @@ async def signal(call: Call) -> AnyReply:
         text = "`path` is that of a step: say which, with `step`"
         raise ApiError("invalid_value", text, problems=[Problem(path="step", message=text)])
     key, id = idempotency_key_of(call, fields.key) or "", await execution_id_of(call)
-    if fields.step and (fields.path or call.node.level() >= 6):  # an earlier leader knows the name alone
+    if fields.step and (fields.path or call.node.level() >= 6):  # Older leaders route signals only by name.
         return execution_reply(
             await call.call_leader(SendSignalToStep(id, name, payload, key, fields.step, tuple(fields.path)))
         )
@@ -347,7 +363,7 @@ async def _operate(call: Call, operation: Operation, key: str | None) -> AnyRepl
 
 
 def _why_object(why: ExecutionExplanation) -> dict[str, Any]:
-    """As JSON, times as texts."""
+    """Render an explanation as JSON, with formatted times."""
     return {
         "execution_id": why.execution_id,
         "status": why.status,

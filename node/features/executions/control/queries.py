@@ -1,4 +1,4 @@
-"""What is asked about one execution under way, and done to it."""
+"""The leader queries and mutations that explain and control one execution."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class ExplainExecution(Query[ExecutionExplanation], frozen=True):
-    """Why each of its steps does not go on, and what would change it; as the leader knows it now."""
+    """Explains why each step is waiting and how to unblock it, based on the leader's current state."""
 
     method = "engine.why"
     asked_by = "any node"
@@ -26,7 +26,7 @@ class ExplainExecution(Query[ExecutionExplanation], frozen=True):
 
 
 class ForecastFork(Query[ForkPreview], frozen=True):
-    """What this fork would keep and run. From feature level 15 on."""
+    """Predicts which steps a fork would reuse and run. It needs feature level 15."""
 
     method = "engine.fork"
     asked_by = "any node"
@@ -38,7 +38,10 @@ class ForecastFork(Query[ForkPreview], frozen=True):
 
 
 class CancelExecution(Mutation[ExecutionView], frozen=True, tag=1):
-    """Answered when `cancelling` (or a terminal state) is durable. NotFound, Conflict when it has ended."""
+    """Cancels an execution, and returns once `cancelling` or a terminal status is durable.
+
+    Raises `NotFound`, or `Conflict` if the execution has already ended.
+    """
 
     asked_by = "any node"
     execution_id: str
@@ -56,7 +59,7 @@ class CancelExecution(Mutation[ExecutionView], frozen=True, tag=1):
 
 
 class OperateOnExecution(Mutation[ExecutionView], frozen=True, tag=30):
-    """Carry out what an operator asks. See Coordinator.operate."""
+    """Performs an operator's action, such as a pause or retry. See `Coordinator.operate`."""
 
     asked_by = "any node"
     execution_id: str

@@ -1,3 +1,6 @@
-"""Start, read and follow executions."""
+"""Start, read, list and follow executions.
+
+Read `api.py` first. `starts.py` validates start requests and batches them.
+"""
 
 STABLE_ID = "executions"

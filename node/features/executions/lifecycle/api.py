@@ -1,4 +1,4 @@
-"""/v1/executions: start, read, wait, list and follow; and what people and programs do to one of them."""
+"""The routes of /v1/executions: start, read, wait for, list and follow executions."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ TAG: Final = "executions"
 TAG_ABOUT: Final = "Start, read, follow, cancel"
 
 
-_LOST_PLUS: Final = re.compile(r"([Tt].*) (\d\d:?\d\d)$", re.ASCII)  # a plus in a query stands for a space
+_LOST_PLUS: Final = re.compile(r"([Tt].*) (\d\d:?\d\d)$", re.ASCII)  # An unescaped `+` arrives as a space.
 _STATUSES: Final = get_args(Status)
 
 
@@ -83,9 +83,9 @@ KEY_HEADER: Final[Json] = {
     resource=CHECKED_ON_LOOKUP,
 )
 async def start_one(call: Call) -> AnyReply:
-    """Start one execution; 200 when it ended within wait_s, else 202.
+    """Start an execution. The response is 200 if it ends within `wait_s`, and 202 otherwise.
 
-    It is durable at the answer.
+    The execution is durable when the response is sent.
     """
     fields = split_workflow_version(call, await call.read(StartBody))
     key = key_as_sent(call, fields.idempotency_key)
@@ -93,8 +93,9 @@ async def start_one(call: Call) -> AnyReply:
         await check_start(call, fields)
     request = start_request(fields, key, call.caller, place="")
     try:
-        if fields.wait_s and not call.caller.carries:  # who has agreed to it does not wait for its end
-            # A shared call would answer all of its clients when the slowest execution has ended.
+        # The approver of a change request does not wait for the result.
+        if fields.wait_s and not call.caller.carries:
+            # This start is not batched, because a batch would return only when its slowest execution has ended.
             [result] = await call.node.engine.start([request], wait_s=fields.wait_s)
             if isinstance(result, ThaiyyalError):
                 raise result
@@ -107,7 +108,7 @@ async def start_one(call: Call) -> AnyReply:
 
 
 def _with_upgrade_hint(call: Call, error: RequestInvalid) -> RequestInvalid:
-    """A leader of an earlier release takes a new field for a typing mistake."""
+    """Add an upgrade hint to an "unknown field" error, which may come from a leader of an older release."""
     if (
         error.detail_code != "workflow_invalid"
         or "unknown field" not in error.message
@@ -129,9 +130,9 @@ def _with_upgrade_hint(call: Call, error: RequestInvalid) -> RequestInvalid:
     resource=CHECKED_ON_LOOKUP,
 )
 async def start_batch(call: Call) -> AnyReply:
-    """Start up to 1,000 executions at once; each has its own answer.
+    """Start up to 1,000 executions in one request. Each has its own result.
 
-    In order: an execution, or the problem of this one start. The batch is no transaction.
+    The results are in request order, and each is an execution or a problem. The batch is not a transaction.
     """
     fields = await call.read(BatchBody)
     check_not_cut_off(call)
@@ -173,7 +174,7 @@ async def start_batch(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def get_execution(call: Call) -> AnyReply:
-    """One execution."""
+    """Get an execution."""
     query = call.query()
     wait_s = query.number("wait_s")
     stale = is_stale_read(query)
@@ -182,7 +183,7 @@ async def get_execution(call: Call) -> AnyReply:
         view = await call.node.engine.get(execution_id, steps=steps, wait_s=wait_s, stale=stale)
         return Reply(execution_json(view), headers=stale_read_headers(call, stale))
     if wait_s:
-        with acting_as(replace(call.caller, wants_masks=True)):  # nothing of this answer is shown
+        with acting_as(replace(call.caller, wants_masks=True)):  # This response is discarded.
             await call.node.engine.get(execution_id, wait_s=wait_s, stale=stale)
     found = await call.call_leader(GetExecutionWithInputs(execution_id, steps), stale=stale)
     inputs = b"{}" if found.inputs is None else value_json(found.inputs)
@@ -212,7 +213,7 @@ async def get_execution(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def list_executions(call: Call) -> AnyReply:
-    """Executions, newest first."""
+    """List executions, newest first."""
     query = call.query()
     stale = is_stale_read(query)
     status = query.get("status")
@@ -250,9 +251,9 @@ async def list_executions(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def history(call: Call) -> AnyReply:
-    """Everything that happened to an execution.
+    """Get the event history of an execution.
 
-    Oldest first; `next_after` continues where this page ends.
+    Events are listed oldest first. Pass `next_after` as `after` to get the next page.
     """
     query = call.query()
     after = query.integer("after", 0)
@@ -284,9 +285,9 @@ async def history(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def events(call: Call) -> AnyReply:
-    """The same, live, as server-sent events; 204 when nothing will come any more.
+    """Stream an execution's history as server-sent events. The response is 204 if no more events will come.
 
-    From the beginning or after Last-Event-ID. The 204 also tells a browser to stop connecting again.
+    The stream starts at the first event, or after Last-Event-ID. The 204 also tells a browser to stop reconnecting.
     """
     execution_id = await execution_id_of(call)
     after = _last_event_id(call)
@@ -338,7 +339,7 @@ def _parse_tag(text: str | None) -> tuple[str, str] | None:
 
 
 def _parse_time_parameter(query: dict[str, str], name: str) -> float | None:
-    """An RFC 3339 time as Unix seconds."""
+    """Parse a query parameter in RFC 3339 format into a Unix time."""
     text = query.get(name)
     if text is None:
         return None

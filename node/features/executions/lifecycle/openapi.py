@@ -1,4 +1,4 @@
-"""Executions, their steps and their events, as the API answers them."""
+"""The OpenAPI schemas of executions, their steps and their events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is asked about executions beside their state (`Engine.get`)."""
+"""The leader query for execution data that `Engine.get` does not return."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ if TYPE_CHECKING:
 
 
 class ExecutionWithInputs(Struct, frozen=True, array_like=True):
-    """In one answer: so one record tells of all that was seen."""
+    """An execution and its inputs in one response, so that one audit record covers everything that was read."""
 
     view: ExecutionView
     inputs: BigValue | None
 
 
 class GetExecutionWithInputs(Query[ExecutionWithInputs], frozen=True):
-    """From feature level 8 on. Raises NotFound."""
+    """Returns an execution with its inputs. It needs feature level 8. Raises `NotFound`."""
 
     method = "engine.inputs"
     asked_by = "any node"

@@ -1,8 +1,9 @@
-"""Starts of executions: what is sent, what the engine gets of it, and many of them at once.
+"""Converts the bodies of start requests to engine requests, and batches them.
 
-The workflow stays raw bytes. Starts that do not wait go down together where they arrive in one turn of the event loop:
-a proposal to the log costs a sync however many executions it starts, and a call of the engine costs a task. Under load
-one turn reads many sockets, so the batch forms by itself and adds no waiting: it leaves at the end of the turn.
+An inline workflow stays raw bytes. Starts that do not wait for a result are batched if they arrive in the same
+iteration of the event loop, because each log proposal costs one disk sync and each engine call costs one task, whatever
+their size. Under load, one iteration reads many sockets, so batches form naturally. A batch is sent at the end of the
+iteration, and adds no delay.
 """
 
 from __future__ import annotations
@@ -33,9 +34,9 @@ from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
 from node.telemetry.trace_ids import current_trace
 from thaiyyal.api.workflows.names import split_name
 
-# Waiting holds a connection; beyond this a client should watch /events or ask again.
+# Waiting occupies a connection. To wait longer, a client should follow /events or poll.
 wait_s_max: Final = 300.0
-# A batch is one proposal to the log; more in one request brings no more speed and makes one answer very long.
+# A batch is one log proposal. A larger one is no faster, and makes the response very long.
 batch_executions_max: Final = 1000
 tags_max: Final = 32
 
@@ -47,8 +48,11 @@ WaitS = Annotated[float, Meta(ge=0, le=wait_s_max)]
 
 
 class StartBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions`: exactly one of `workflow` (a payload) and `workflow_id` (a registered one).
-    `draft_of`: the payload's steps have the rights of this workflow, for whoever may register it."""
+    """The body of `POST /v1/executions`.
+
+    Give exactly one of `workflow` (an inline definition) and `workflow_id` (a registered workflow). With `draft_of`,
+    the inline steps get the permissions of that workflow. This requires the permission to register it.
+    """
 
     workflow: WorkflowObject | UnsetType = UNSET
     workflow_id: WorkflowName | None = None
@@ -62,7 +66,7 @@ class StartBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class BatchItem(Struct, frozen=True, forbid_unknown_fields=True):
-    """One start of a batch: as StartBody without `wait_s`, which belongs to the whole batch."""
+    """One start in a batch. It has the fields of `StartBody` except `wait_s`, which applies to the whole batch."""
 
     workflow: WorkflowObject | UnsetType = UNSET
     workflow_id: WorkflowName | None = None
@@ -75,7 +79,7 @@ class BatchItem(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class BatchBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions:batch`."""
+    """The body of `POST /v1/executions:batch`."""
 
     executions: Annotated[list[BatchItem], Meta(min_length=1, max_length=batch_executions_max)]
     wait_s: WaitS = 0.0
@@ -85,7 +89,10 @@ F = TypeVar("F", StartBody, BatchItem)
 
 
 def split_workflow_version(call: Call, fields: F, place: str = "") -> F:
-    """With the id alone in `workflow_id`; call it before that is judged. Raises ApiError, Conflict."""
+    """Move an `@version` or `@label` suffix from `workflow_id` to `version`.
+
+    Call this before the authorization check. Raises `ApiError` or `Conflict`.
+    """
     name = fields.workflow_id
     if name is None or ("@" not in name and type(fields.version) is not str):
         return fields
@@ -101,7 +108,7 @@ def split_workflow_version(call: Call, fields: F, place: str = "") -> F:
 def start_request(
     fields: StartBody | BatchItem, key: str | None, caller: Caller, *, place: str
 ) -> StartRequest:
-    """The engine's request for a body. Raises ApiError for what the struct's types do not say, and Forbidden."""
+    """Build the engine's request from a body. Raises `ApiError` for invalid fields, or `Forbidden`."""
     workflow = b"" if fields.workflow is UNSET else bytes(fields.workflow)
     if workflow and not caller.asks and not permits(caller, Permission.WRITE):
         raise Forbidden(
@@ -133,7 +140,7 @@ def start_request(
 
 
 async def classify_start_body(call: Call, body: bytes) -> BodyClassification:
-    """See `Route.marked`."""
+    """Return the data classification of a start request's body. See `Route.classify_body`."""
     fields = decode_if_classifiable(call, body)
     if fields is None or fields.inputs is UNSET:
         return BodyClassification()
@@ -147,14 +154,14 @@ async def classify_start_body(call: Call, body: bytes) -> BodyClassification:
             GetInputClassification(call.caller.tenant, inline_workflow, id or "", fields.version)
         )
     except NotFound:
-        if call.node.opening.may_have_marks(call.caller.tenant):  # it may be meant for a marked one
+        if call.node.opening.may_have_marks(call.caller.tenant):  # It may be meant for a classified workflow.
             raise
         return BodyClassification()
     return await classify_body_inputs(call, classification, fields.inputs)
 
 
 def has_cached_start_permission(call: Call, fields: StartBody | BatchItem) -> bool:
-    """The short way of `check_start`: it has found before that this caller may start this registered workflow."""
+    """Return whether a cached decision lets the caller start this registered workflow without `check_start`."""
     evaluator, caller, id = call.server.node.policies, call.caller, fields.workflow_id
     return (
         evaluator is not None
@@ -164,8 +171,11 @@ def has_cached_start_permission(call: Call, fields: StartBody | BatchItem) -> bo
 
 
 async def check_start(call: Call, fields: StartBody | BatchItem) -> None:
-    """May the caller start this, where its tenant has rules or grants? Starts share batches, and are judged before.
-    What is sent along is `inline`, and cannot pass for a registered workflow. Raises Forbidden, AgreementNeeded."""
+    """Check that the tenant's access rules and grants allow the caller this start.
+
+    The check must happen before the start joins a shared batch. An inline workflow is evaluated as `inline`, so it
+    cannot impersonate a registered one. Raises `Forbidden` or `AgreementNeeded`.
+    """
     if fields.workflow is not UNSET:
         await call.check_inline_workflow()
     elif fields.workflow_id is not None:
@@ -187,14 +197,14 @@ def _workflow_choice_error(field_prefix: str, *, both: bool) -> ApiError:
 
 
 class StartBatcher:
-    """Owns the starts of the present turn."""
+    """Collects the starts of one event loop iteration, and sends them to the engine together."""
 
     def __init__(self) -> None:
         self._requests: list[StartRequest] = []
         self._futures: list[asyncio.Future[ExecutionView]] = []
 
     def submit(self, server: ApiServer, request: StartRequest) -> asyncio.Future[ExecutionView]:
-        """The future resolves when the start is durable, or fails with the ThaiyyalError of this request."""
+        """Queue a start. The future resolves when it is durable, or fails with this request's `ThaiyyalError`."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[ExecutionView] = loop.create_future()
         if not self._requests:
@@ -213,7 +223,7 @@ async def _start(
     server: ApiServer, requests: list[StartRequest], futures: list[asyncio.Future[ExecutionView]]
 ) -> None:
     if server.node.watch.vicinity is not None:
-        current_regional_request.set(RegionalRequest())  # their clients wait
+        current_regional_request.set(RegionalRequest())  # Clients are waiting for these starts.
     try:
         results = await server.node.engine.start(requests)
     except BaseException as error:
@@ -227,7 +237,7 @@ async def _start(
         return
     for future, result in zip(futures, results, strict=True):
         if future.done():
-            continue  # its client has gone
+            continue  # The client has disconnected.
         if isinstance(result, ThaiyyalError):
             future.set_exception(result)
         else:

@@ -1,12 +1,13 @@
-"""The routes of the original server, for its web editor and for programs written against it (SERVER.md §2, §3).
+"""The routes of the original server, for its web editor and its existing clients (SERVER.md §2, §3).
 
-Answers have the original's form, texts and status codes: JSON with `<>&` escaped, a newline at the end. On purpose
-different, and why (docs/api.md lists them):
+Responses have the original's format, messages and status codes: JSON with `<>&` escaped and a trailing newline. These
+differences are deliberate, and are listed in docs/api.md:
 
-- a dangling edge is a clear error in the same envelope; there it is a crash behind a plain 500;
-- non-finite numbers come as {"$float": "NaN"}; there the body is empty;
-- saved workflows and named HTTP clients survive a restart; there they are gone;
-- unknown `/api/` paths are 404; there they are the editor's page. No CORS headers: a foreign page gets nothing.
+- A dangling edge gives a clear error in the usual envelope. The original crashes with a plain 500.
+- Non-finite numbers are written as {"$float": "NaN"}. The original sends an empty body.
+- Saved workflows and named HTTP clients survive a restart. The original loses them.
+- Unknown `/api/` paths give 404. The original serves the editor's page.
+- There are no CORS headers, so pages from other origins cannot read responses.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ from node.telemetry.trace_ids import current_trace
 TAG: Final = "original"
 TAG_ABOUT: Final = "The routes of the original Thaiyyal server"
 
-# What the original stores need not be a payload; such data is wrapped in one that loads and says so when it is run.
+# The original saves any JSON. Data that is not a workflow is wrapped in one that loads, but fails when it is run.
 _WRAPPED_KEY: Final = "thaiyyal_saved_data"
 _STARTED = time.monotonic()
 
@@ -106,7 +107,7 @@ def _route(
     *failures: int,
     **more: Any,
 ) -> Callable[[Handler], Route]:
-    """With every other error (overload, a full disk, a stopping node) in the original's envelope."""
+    """Return a route decorator that puts all other errors, such as overload, in the original's envelope."""
     responses = {**success, **dict.fromkeys(failures, "OriginalFailure")}
     route = Route(request, name, permission, responses, default_response=_DEFAULT_RESPONSE, **more)
 
@@ -115,7 +116,7 @@ def _route(
         async def answer(call: Call) -> AnyReply:
             try:
                 return await handler(call)
-            except AgreementNeeded:  # the server keeps the call
+            except AgreementNeeded:  # The server turns the call into a change request.
                 raise
             except ThaiyyalError as error:
                 problem = problem_reply(error, call.request.request_id)
@@ -142,7 +143,7 @@ def _route(
     resource=CHECKED_ON_LOOKUP,
 )
 async def execute(call: Call) -> AnyReply:
-    """Run the payload in the body."""
+    """Run the workflow in the request body, and wait for its result."""
     await call.check_inline_workflow()
     try:
         payload = await call.any_body()
@@ -184,7 +185,7 @@ async def execute_saved(call: Call) -> AnyReply:
     workflow_id = call.parameters["id"]
     try:
         saved = _SavedWorkflow(await call.call_leader(GetWorkflow(workflow_id)))
-        # By its name, where it is a workflow: labels, rules and kept marks know it by that.
+        # Start a valid workflow by its ID, so that its labels, access rules and stored classification apply.
         is_named = saved.data is saved.view.payload
         result = await _run(
             call,
@@ -215,7 +216,7 @@ async def execute_saved(call: Call) -> AnyReply:
 
 
 async def _run(call: Call, request: StartRequest) -> ExecutionView | Reply:
-    """The finished execution, or the answer that says why there is none."""
+    """Run a workflow, and return the completed execution or an error response."""
     limit_s = call.node.settings.compat_execution_timeout_s
     try:
         [view] = await call.node.engine.start([request], wait_s=limit_s)
@@ -243,9 +244,9 @@ async def _run(call: Call, request: StartRequest) -> ExecutionView | Reply:
     any_body=True,
 )
 async def validate(call: Call) -> AnyReply:
-    """Decode a payload, as the original does.
+    """Check that a workflow can be decoded, as the original server does.
 
-    `POST /v1/workflows:validate` finds everything.
+    Use `POST /v1/workflows:validate` for a full validation.
     """
     try:
         payload = await call.any_body()
@@ -305,9 +306,9 @@ async def save(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def list_saved(call: Call) -> AnyReply:
-    """Saved workflows.
+    """List saved workflows.
 
-    Those of /v1/workflows are among them.
+    The list includes the workflows that were registered through /v1/workflows.
     """
     views: list[WorkflowView] = []
     cursor: str | None = None
@@ -330,7 +331,7 @@ async def list_saved(call: Call) -> AnyReply:
     resource="Workflow id",
 )
 async def load(call: Call) -> AnyReply:
-    """A saved workflow."""
+    """Get a saved workflow."""
     workflow_id = call.parameters["id"]
     if not workflow_id:
         return _short_failure(400, "Workflow ID is required")
@@ -395,7 +396,7 @@ async def register_client(call: Call) -> AnyReply:
 
 @_route("GET /api/v1/httpclient/list", "originalListClients", Permission.WORKFLOWS, {200: "OriginalAnswer"})
 async def list_clients(call: Call) -> AnyReply:
-    """Named HTTP clients."""
+    """List the named HTTP clients."""
     clients = await call.call_leader(ListHttpClients())
     uids = sorted(clients)
     return _json({"success": True, "clients": uids, "count": len(uids)})
@@ -403,24 +404,24 @@ async def list_clients(call: Call) -> AnyReply:
 
 @_route("GET /health", "originalHealth", Permission.OPEN, _HEALTH)
 async def health(call: Call) -> AnyReply:
-    """Health."""
+    """Check the node's health."""
     return _readiness(call)
 
 
 @_route("GET /health/ready", "originalHealthReady", Permission.OPEN, _HEALTH)
 async def ready(call: Call) -> AnyReply:
-    """Readiness."""
+    """Check whether the node accepts new executions."""
     return _readiness(call)
 
 
 @_route("GET /health/live", "originalHealthLive", Permission.OPEN, {200: "OriginalHealth"})
 async def live(call: Call) -> AnyReply:
-    """Liveness."""
+    """Check whether the process is alive."""
     return _json(_health(call, "healthy"))
 
 
 def _readiness(call: Call) -> Reply:
-    """503 while the engine does not accept starts."""
+    """Return the health document, with status 503 if the engine does not accept starts."""
     reason = call.node.ready()
     engine = {"status": "unhealthy" if reason else "healthy", "last_checked": _now()}
     if reason:
@@ -463,7 +464,7 @@ class _SavedWorkflow:
 
 
 def _wrap_as_workflow(data: bytes) -> bytes:
-    """A payload that loads, whose one step says what it is, and that carries the saved text."""
+    """Wrap saved data in a loadable workflow whose only step has the type `not_a_workflow`."""
     return msgspec_json.encode(
         {
             "nodes": [{"id": "saved", "type": "not_a_workflow", "data": {}}],
@@ -488,14 +489,15 @@ def _no_workflow(workflow_id: str) -> str:
 def _results(view: ExecutionView) -> dict[str, Any]:
     results: dict[str, Any] = {"execution_id": view.id}
     if view.workflow_id:
-        results["workflow_id"] = view.workflow_id.removesuffix(INLINE_SUFFIX)  # as the payload says
+        # The ID as given in the definition.
+        results["workflow_id"] = view.workflow_id.removesuffix(INLINE_SUFFIX)
     results["node_results"] = {key: _json_safe(decode(value)) for key, value in view.node_results.items()}
     results["final_output"] = None if view.final_output is None else _json_safe(decode(view.final_output))
     return results
 
 
 def _json_safe(value: Any) -> Any:
-    """The value unless JSON cannot write it as it is; then its {"$float": …} form."""
+    """Return the value, converted to the {"$float": …} form if plain JSON cannot represent it."""
     try:
         json_form(value)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Named HTTP clients of the original server's routes: kept in the replicated state, used by no workflow (as there)."""
+"""Stores the original API's named HTTP clients in the replicated state. As there, no workflow uses them."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from node.features.executions.original_api.queries import RegisterHttpClient
 
 
 class ClientExists(Exception):
-    """The uid is taken; the text is the original's."""
+    """A client with this UID exists. The message matches the original server's."""
 
 
 class ClientConfigInvalid(Exception):
-    """The body is not a config; the text is the original's, as far as it is known."""
+    """The body is not a valid configuration. The message matches the original server's, where that is known."""
 
 
 class _BasicAuth(Struct):
@@ -44,7 +44,7 @@ class _Auth(Struct):
 
 
 class _Network(Struct):
-    """Durations are integer nanoseconds."""
+    """The network settings of a client. Durations are integer nanoseconds."""
 
     timeout: int = 0
     max_idle_conns: int = 0
@@ -87,8 +87,11 @@ class _RegisterClient(Struct):
 
 
 async def register_http_client(call_leader: LeaderCaller, body: bytes) -> str:
-    """Durable when it returns the uid. Raises ClientExists, ClientConfigInvalid, Overloaded (there are too many: the
-    routes cannot delete, and the state's limit keeps a loop of registrations from filling it)."""
+    """Store a client durably, and return its UID.
+
+    Raises `ClientExists`, `ClientConfigInvalid`, or `Overloaded` if there are too many clients. No route deletes
+    clients, so that limit stops repeated registrations from filling the state.
+    """
     config = _parse_config(body)
     try:
         await call_leader(RegisterHttpClient(config.uid, msgspec_json.encode(config)))

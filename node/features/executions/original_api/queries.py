@@ -1,4 +1,4 @@
-"""Named HTTP clients of the original server's routes."""
+"""The leader query and mutation for the original API's named HTTP clients."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class ListHttpClients(Query[dict[str, Plain]], frozen=True):
-    """Their specs by name."""
+    """Returns the configurations of all HTTP clients, by name."""
 
     method = "engine.named_clients"
     asked_by = "any node"
@@ -23,7 +23,7 @@ class ListHttpClients(Query[dict[str, Plain]], frozen=True):
 
 
 class RegisterHttpClient(Mutation[None], frozen=True, tag=5):
-    """Conflict when the name is taken, Overloaded when there are too many."""
+    """Stores a new HTTP client. Raises `Conflict` if the name is taken, or `Overloaded` if there are too many."""
 
     asked_by = "any node"
     name: str

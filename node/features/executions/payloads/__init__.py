@@ -1,1 +1,4 @@
-"""Large values, stored beside the log."""
+"""Payloads: large values that are stored outside the Raft log.
+
+Start with `api.py`, which uploads and downloads them. `convert.py` converts between JSON and encoded values.
+"""

@@ -1,7 +1,7 @@
-"""/v1/payloads: big values in and out, streamed through files, whatever their size up to 64 MiB.
+"""The routes of /v1/payloads, which upload and download values of up to 64 MiB by streaming through files.
 
-What was stored is named in inputs and signals by `{"$payload": "<name>"}`. The node that is asked holds no more than a
-few pieces of a value in memory; JSON documents are converted by a process of their own (convert.py).
+Inputs and signals refer to a stored value as `{"$payload": "<name>"}`. The receiving node holds only a few chunks of a
+value in memory. Large JSON documents are converted in a separate process (convert.py).
 """
 
 from __future__ import annotations
@@ -48,11 +48,11 @@ DEFAULT_RETENTION_S: Final = 86_400.0
 _NAME: Final = re.compile("[0-9a-f]{64}", re.ASCII)
 _MEDIA_TYPE: Final = re.compile(r"[\w.+-]{1,100}/[\w.+-]{1,100}(?:; ?charset=[\w-]{1,40})?", re.ASCII)
 _JSON_TYPES: Final = ("application/json", "application/x-www-form-urlencoded")
-"""The second is what curl says when nobody has said anything."""
+"""The media types that are read as JSON. The second is curl's default."""
 _TEXT_HEADS: Final = {0xD9: 2, 0xDA: 3, 0xDB: 5}
 
 
-# --- in --------------------------------------------------------------------------------------------------
+# --- upload -------------------------------------------------------------------------------------------------
 
 
 @Route(
@@ -74,10 +74,10 @@ _TEXT_HEADS: Final = {0xD9: 2, 0xDA: 3, 0xDB: 5}
     resource="Some",
 )
 async def put_payload(call: Call) -> AnyReply:
-    """Store a value of up to 64 MiB; inputs and signals name it by {"$payload": name}.
+    """Store a value of up to 64 MiB. Inputs and signals refer to it as {"$payload": name}.
 
-    `application/json` is a value, also without a type, `text/plain` a text; any other type, and `?format=bytes`, a
-    file.
+    A body with the type `application/json`, or with no type, is stored as a JSON value, and `text/plain` as a string.
+    With any other type, or with `?format=bytes`, it is stored as a file.
     """
     query = call.query()
     keep_s = query.number("keep_s") or DEFAULT_RETENTION_S
@@ -121,7 +121,7 @@ async def put_payload(call: Call) -> AnyReply:
     return Reply(as_json(response), status=201, headers=b"Location: /v1/payloads/%b\r\n" % name.encode())
 
 
-# --- out -------------------------------------------------------------------------------------------------
+# --- download -----------------------------------------------------------------------------------------------
 
 
 _FORMAT_QUERY: Final = query(
@@ -141,7 +141,7 @@ _FORMAT_QUERY: Final = query(
     resource="Tenant",
 )
 async def get_approval_payload(call: Call) -> AnyReply:
-    """A big value that a question shows, or that it was answered with: for whoever may read the question."""
+    """Download a payload that an approval shows or received. Anyone who may read the approval may do so."""
     name = call.parameters["name"]
     with masked_reads():
         approval = await fetch_approval(call)
@@ -161,7 +161,7 @@ async def get_approval_payload(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def get_payload(call: Call) -> AnyReply:
-    """A stored value as JSON, or a text or file as it is."""
+    """Download a payload as JSON, or as raw text or a raw file."""
     query = call.query()
     _check_format(query, "json", "text", "bytes", "plain")
     form = query.get("format", "json")
@@ -180,7 +180,7 @@ async def get_payload(call: Call) -> AnyReply:
     chunks = _decrypted_chunks(
         call, payloads.read(bytes.fromhex(name), tenant), is_whole=query.get("format") in ("text", "bytes")
     )
-    if form == "bytes" and query.get("format") == "plain":  # the mask of a file is a text
+    if form == "bytes" and query.get("format") == "plain":  # A masked file is a string.
         begin = await anext(chunks, b"\xc0")
         chunks, is_text = _prepend(begin, chunks), codec.read_bytes_header(begin) is None
     if form == "text" and not is_text:
@@ -191,21 +191,23 @@ async def get_payload(call: Call) -> AnyReply:
     elif form != "json":
         parts, kind = _text_of(chunks), "text/plain; charset=utf-8"
     elif is_text:
-        chunks = _prepend(
-            await anext(chunks, b""), chunks
-        )  # its first part, a quote, would not wait for that
+        # Read before yielding the opening quote, so that errors surface early.
+        chunks = _prepend(await anext(chunks, b""), chunks)
         parts, kind = _json_of_text(chunks), "application/json"
     else:
         parts, kind = _json_of(call, payloads, chunks), "application/json"
-    first = await anext(parts, b"")  # what goes wrong before it is told by a status
+    first = await anext(parts, b"")  # An error up to here can still set the HTTP status.
     return StreamReply(_prepend(first, parts), content_type=kind, headers=headers)
 
 
 async def _decrypted_chunks(
     call: Call, chunks: AsyncIterator[bytes], *, is_whole: bool
 ) -> AsyncIterator[bytes]:
-    """The pieces of a value, opened if it is sealed: then all of it is in memory for a moment. `is_whole`: a mask
-    would be saved as the file; raises Forbidden."""
+    """Yield the chunks of a value. An encrypted value is decrypted, which briefly loads all of it into memory.
+
+    With `is_whole`, a value that would be masked raises `Forbidden`, because the client would save the mask as the
+    file.
+    """
     first = await anext(chunks, b"")
     if from_store(first) is first:
         yield first
@@ -229,7 +231,8 @@ async def _json_of(
                 async for chunk in chunks:
                     is_classified, last = is_classified or may_contain_classified(last + chunk), chunk[-64:]
                     await asyncio.to_thread(file.write, chunk)
-            if is_classified:  # in parts, as the results of a loop whose items have subjects
+            # Parts are encrypted separately, as for loop items with their own data subjects.
+            if is_classified:
                 [decrypted] = await call.node.opening.values([await asyncio.to_thread(value.read_bytes)])
                 await asyncio.to_thread(value.write_bytes, decrypted)
             await convert("to-json", value, document)
@@ -247,14 +250,14 @@ def _check_format(query: Mapping[str, str], *known: str) -> None:
 
 
 async def _unpack_file(chunks: AsyncIterator[bytes]) -> tuple[AsyncIterator[bytes], str, bytes]:
-    """The data of the file that is encoded in these, its type, and headers. Raises ApiError."""
+    """Return the content, media type and response headers of an encoded file. Raises `ApiError`."""
     first = await anext(chunks, b"\xc0")
     found = codec.read_bytes_header(first)
     if found is None:
         message = "the value is no file; ask for it without format=bytes"
         raise invalid_query("format", message)
     kind, name, begin = found
-    # never shown in the place of a page: whoever made the file would speak for this server
+    # Always force a download. Shown as a page, the file would run with this server's origin.
     disposition = "attachment" if name is None else f"attachment; filename*=UTF-8''{quote(name, safe='')}"
     is_type = kind is not None and _MEDIA_TYPE.fullmatch(kind) is not None
     return (
@@ -265,7 +268,7 @@ async def _unpack_file(chunks: AsyncIterator[bytes]) -> tuple[AsyncIterator[byte
 
 
 async def _convert_text(body: Path, value: Path, size: int) -> None:
-    """Raises ApiError."""
+    """Encode a text file as a value, in a thread. Raises `ApiError` if it is not UTF-8."""
     try:
         await asyncio.to_thread(_encode_text_file, body, value, size)
     except UnicodeDecodeError as error:
@@ -274,7 +277,7 @@ async def _convert_text(body: Path, value: Path, size: int) -> None:
 
 
 def _encode_text_file(body: Path, value: Path, size: int) -> None:
-    """A text's bytes as an encoded value. Raises UnicodeDecodeError."""
+    """Write the text in `body` to `value` as an encoded string. Raises `UnicodeDecodeError`."""
     decoder = codecs.getincrementaldecoder("utf-8")()
     with body.open("rb") as source, value.open("wb") as target:
         if size < 32:
@@ -288,7 +291,7 @@ def _encode_text_file(body: Path, value: Path, size: int) -> None:
 
 
 async def _text_of(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """The bytes of the text that is encoded in these."""
+    """Yield the UTF-8 bytes of an encoded string, without its header."""
     is_first = True
     async for chunk in chunks:
         if is_first:

@@ -1,7 +1,7 @@
-"""JSON files to encoded values and back: `python -m node.features.payloads.convert WAY IN OUT`.
+"""Converts JSON files to encoded values and back: `python -m node.features.executions.payloads.convert MODE IN OUT`.
 
-Big documents are converted by a process of their own: what a parser needs of memory is some times the document, and
-goes back to the system with the process. Exit status 0, or 2 with one line on stderr that says what is wrong.
+Large documents are converted in a separate process, because a parser needs several times their size in memory, and
+exiting returns that memory to the system. The exit status is 0, or 2 with a one-line error on stderr.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from typing import Final, Literal
 from node.errors import RequestInvalid, ThaiyyalError
 
 ConversionMode = Literal["to-value", "to-older-value", "to-json"]
-"""An older value is one that release 0.1.0 reads, too."""
+"""The direction of a conversion. `to-older-value` writes an encoding that release 0.1.0 can also read."""
 IN_PROCESS_BYTES_MAX: Final = 128 * 1024
-"""Smaller documents are converted in the caller's thread: some milliseconds."""
+"""The largest document that is converted without a subprocess. It takes a few milliseconds."""
 MEMORY_BYTES_MAX: Final = 4 * 1024**3
 TIME_S_MAX: Final = 120.0
 
 
 def to_value(document: bytes, *, older: bool = False) -> bytes:
-    """The encoded value of a JSON document. Raises RequestInvalid."""
+    """Convert a JSON document to an encoded value. Raises `RequestInvalid`."""
     from msgspec import DecodeError
     from msgspec import json as msgspec_json
 
@@ -40,14 +40,14 @@ def to_value(document: bytes, *, older: bool = False) -> bytes:
 
 
 def to_json(value: bytes) -> bytes:
-    """The JSON document of an encoded value."""
+    """Convert an encoded value to a JSON document."""
     from node.api.responses.render import value_json
 
     return value_json(value)
 
 
 async def convert(mode: ConversionMode, source: Path, target: Path) -> None:
-    """One file into another. Raises RequestInvalid, ThaiyyalError."""
+    """Convert the file `source` and write the result to `target`. Raises `RequestInvalid` or `ThaiyyalError`."""
     if await asyncio.to_thread(_convert_small, mode, source, target):
         return
     process = await asyncio.create_subprocess_exec(
@@ -80,7 +80,7 @@ async def convert(mode: ConversionMode, source: Path, target: Path) -> None:
 
 
 def _convert_small(mode: ConversionMode, source: Path, target: Path) -> bool:
-    """Here, if it is small; False: it is not."""
+    """Convert the file in this process if it is small, and return whether it was converted."""
     if source.stat().st_size > IN_PROCESS_BYTES_MAX:
         return False
     _convert(mode, source, target)
@@ -93,7 +93,7 @@ def _convert(mode: str, source: Path, target: Path) -> None:
 
 
 def main() -> None:
-    """See the module's docstring."""
+    """Run the conversion that the command line specifies, with a memory limit."""
     mode, source, target = sys.argv[1], Path(sys.argv[2]), Path(sys.argv[3])
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     try:

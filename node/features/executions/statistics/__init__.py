@@ -1,1 +1,4 @@
-"""How many executions went well, and what steps have used."""
+"""Execution statistics and resource usage.
+
+Start with `api.py`. `queries.py` collects the data on the leader, and `summary.py` aggregates it.
+"""

@@ -1,4 +1,4 @@
-"""/v1/executions/{id}/definition, /v1/statistics, /v1/usage: what people look at beside states."""
+"""The routes /v1/statistics, /v1/usage and /v1/executions/{id}/definition."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ _EPOCH_ORDINAL: Final = date(1970, 1, 1).toordinal()
     is_region_local=True,
 )
 async def definition(call: Call) -> AnyReply:
-    """The definition that an execution runs, as it was sent, and its inputs.
+    """Get the workflow definition of an execution, as it was submitted, and its inputs.
 
-    Positions of the editor included.
+    The definition includes the editor's layout.
     """
     call.query()
     found = await call.call_leader(GetExecutionDefinition(await execution_id_of(call)))
@@ -59,7 +59,7 @@ async def definition(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def statistics(call: Call) -> AnyReply:
-    """How many executions were accepted, completed and failed lately, and how long they took."""
+    """Get the numbers of recently accepted, completed and failed executions, and their durations."""
     query = call.query()
     found = await call.call_leader(
         GetStatistics(
@@ -98,9 +98,9 @@ async def statistics(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def usage(call: Call) -> AnyReply:
-    """Time, memory, bytes and calls of all attempts, summed by workflow, tenant or day.
+    """Get the time, memory, bytes and calls that attempts have used, by workflow, tenant or day.
 
-    A caller of one tenant sees that tenant's.
+    A caller who belongs to one tenant sees only that tenant's usage.
     """
     query = call.query()
     by = query.get("by", "workflow")
@@ -144,7 +144,7 @@ def _date_text(day: int) -> str:
 
 
 def _parse_day(text: str | None, name: str) -> int | None:
-    """A date as days since 1970."""
+    """Parse an ISO date into days since 1970."""
     if text is None:
         return None
     try:

@@ -1,4 +1,4 @@
-"""What people look at beside an execution's state: its definition, how many went well lately, what steps have used."""
+"""The leader queries for execution statistics, resource usage, and the definition of an execution."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 _EXECUTIONS_MAX: Final = 20_000
-"""Looked at for statistics, of those that live and of those that have ended: some 60 ms of the history's thread."""
-_SCAN_CHUNK_SIZE: Final = 2000  # live executions looked at in one turn of the loop
+"""The most live executions, and the most ended ones, that statistics read (about 60 ms of the history thread)."""
+_SCAN_CHUNK_SIZE: Final = 2000  # Live executions scanned before yielding to the event loop.
 
 
 class ExecutionDefinitionView(Struct, frozen=True, array_like=True):
-    """The definition of one execution as it was sent, and its inputs (None: it has none)."""
+    """The submitted definition of an execution, and its inputs, if it has any."""
 
     payload: Plain
     inputs: BigValue | None
 
 
 class GetExecutionDefinition(Query[ExecutionDefinitionView], frozen=True, tag=1):
-    """Raises NotFound."""
+    """Returns the definition and inputs of an execution. Raises `NotFound`."""
 
     method = "engine.insight"
     asked_by = "any node"
@@ -51,7 +51,10 @@ class GetExecutionDefinition(Query[ExecutionDefinitionView], frozen=True, tag=1)
 
 
 class GetStatistics(Query[ExecutionStatistics], frozen=True, tag=2):
-    """Of the last `window_s` seconds, in so many equal parts; `workflow`: only this one. Trials do not count."""
+    """Returns statistics for the last `window_s` seconds, in `parts` equal buckets.
+
+    `workflow` restricts them to one workflow. Test runs are not counted.
+    """
 
     method = "engine.insight"
     asked_by = "any node"
@@ -89,7 +92,7 @@ class GetStatistics(Query[ExecutionStatistics], frozen=True, tag=2):
 
 
 class GetUsage(Query[UsageReport], frozen=True, tag=3):
-    """What attempts have used, summed. Days are counted since 1970; without them the last 30."""
+    """Returns the total usage of attempts. `since` and `until` are days since 1970; the default is the last 30."""
 
     method = "engine.insight"
     asked_by = "any node"
@@ -97,7 +100,7 @@ class GetUsage(Query[UsageReport], frozen=True, tag=3):
     by: GroupBy = "workflow"
     since: int | None = None
     until: int | None = None
-    tenant: str | None = None  # only this one
+    tenant: str | None = None  # None includes all tenants.
     workflow: str | None = None
     limit: int = 100
 
@@ -108,7 +111,7 @@ class GetUsage(Query[UsageReport], frozen=True, tag=3):
 
 
 async def _in_memory(leader: Coordinator, since: float) -> AsyncIterator[Execution]:
-    """Live executions, and those that have ended and are not in history.db yet."""
+    """Yield the executions created from `since` on that are live, or have ended but are not in history.db yet."""
     waiting = [ended.execution for ended in leader.stores.all_ended_in_memory()]
     live = list(leader.state.executions.values())
     for scanned, x in enumerate((waiting + live)[-_EXECUTIONS_MAX:], start=1):

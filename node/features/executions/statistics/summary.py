@@ -1,4 +1,4 @@
-"""Counts and percentiles of executions over time, and sums of what they have used. Pure: rows in, statistics out."""
+"""Aggregates executions into counts and percentiles over time, and sums their usage. It does no I/O."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from node.features.executions.statistics.queries import GetUsage
 
 WORKFLOWS_MAX: Final = 500
-"""Workflows that statistics are given for: those with the most executions."""
-_DEFAULT_DAYS: Final = 30  # when nobody says which
+"""The most workflows in the statistics. Those with the most executions are included."""
+_DEFAULT_DAYS: Final = 30  # Used if the query has no `since`.
 
 
 class WorkflowStatistics(Struct, frozen=True, array_like=True, kw_only=True):
@@ -34,7 +34,10 @@ class WorkflowStatistics(Struct, frozen=True, array_like=True, kw_only=True):
 
 
 class ExecutionStatistics(Struct, frozen=True, array_like=True, kw_only=True):
-    """Counts for each of equal parts of the time from `since` on; `is_sample`: older ones were too many to read."""
+    """Execution counts in equal time buckets from `since` on.
+
+    `is_sample` means that there were too many executions to read, so older ones are missing.
+    """
 
     since: float
     part_s: float
@@ -49,7 +52,7 @@ GroupBy = Literal["workflow", "tenant", "day"]
 
 
 class UsageLine(Struct, frozen=True, array_like=True, kw_only=True):
-    """Sums of one group; the names that it has not are None. `day`: since 1970, in UTC."""
+    """The usage totals of one group. Fields that it is not grouped by are None. `day` counts UTC days since 1970."""
 
     day: int | None = None
     tenant: str | None = None
@@ -60,8 +63,11 @@ class UsageLine(Struct, frozen=True, array_like=True, kw_only=True):
 
 
 class UsageReport(Struct, frozen=True, array_like=True, kw_only=True):
-    """Days from `since` to `until`, both included. `lines`: days in order, others the busiest first; `total`: of all,
-    those that were left out too."""
+    """The usage on the days from `since` to `until`, inclusive.
+
+    `lines` are in date order if they are grouped by day, and otherwise busiest first. `total` also includes the lines
+    that the limit cuts off.
+    """
 
     since: int
     until: int
@@ -70,7 +76,7 @@ class UsageReport(Struct, frozen=True, array_like=True, kw_only=True):
 
 
 class ExecutionTiming(NamedTuple):
-    """An execution as far as statistics need it; times are 0 where there is none yet."""
+    """The fields of an execution that statistics need. `finished_at` is 0 until it has ended."""
 
     workflow_id: str
     status: str
@@ -81,7 +87,7 @@ class ExecutionTiming(NamedTuple):
 def compute_statistics(
     executions: Iterable[ExecutionTiming], *, since: float, window_s: float, parts: int, is_sample: bool
 ) -> ExecutionStatistics:
-    """Statistics of the `window_s` seconds from `since` on."""
+    """Return the statistics of the `window_s` seconds that start at `since`."""
     part_s = window_s / parts
     accepted, completed, failed = [0] * parts, [0] * parts, [0] * parts
     status_counts: dict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
@@ -144,7 +150,7 @@ def percentile(ordered: Sequence[float], part: float) -> float:
 
 
 def build_usage_report(rows: Mapping[UsageKey, UsageRow], query: GetUsage, now: float) -> UsageReport:
-    """Answer a question from the sums of all days."""
+    """Build the report for a usage query from the daily totals."""
     until = int(now // DAY_S) if query.until is None else query.until
     since = until - _DEFAULT_DAYS + 1 if query.since is None else query.since
     groups: dict[tuple[int | None, str | None, str | None], list[UsageRow]] = {}

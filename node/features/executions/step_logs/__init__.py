@@ -1,11 +1,11 @@
-"""What steps print and log, kept beside the history.
+"""Step logs: the output and log records of steps, stored separately from the history.
 
-    lines.py      a line, and what nodes say to each other of lines
-    store.py      `logs.db` of a node that holds the log: bounded for each execution and in all
-    gaps.py       the reasons why lines may be missing
-    backup.py     the restore of step logs from a backup
-    background.py from the runners of this node to the voters, and back to whoever asks
+    lines.py       the line type and the messages between nodes; read this first
+    background.py  sends lines from this node's runners to the voters, and collects them for readers
+    store.py       a voter's `logs.db`, with a size limit for each execution and in total
+    gaps.py        the reasons why lines may be missing
+    backup.py      restores step logs from a backup
 
-Not part of the replicated state: lines go from the worker to the leader, and from there to the other voters, off the
-path of results. A line may be lost when its node dies in the moment before it is sent; nothing else depends on it.
+Step logs are not part of the replicated state. Lines go from the worker to the leader and then to the other voters,
+separately from results. A line can be lost if its node dies just before sending it. Nothing else depends on them.
 """

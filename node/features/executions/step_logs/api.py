@@ -1,4 +1,4 @@
-"""/v1/executions/{id}/logs: what the steps of an execution printed and logged, at once or as it comes."""
+"""The routes that read and stream the logs of an execution's steps: /v1/executions/{id}/logs."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ from node.features.executions.step_logs.render import line_object
 TAG: Final = "executions"
 
 lines_max: Final = 10_000
-"""Of one answer: an execution has hardly more (execution_bytes_max)."""
+"""The most lines in one response. `execution_bytes_max` allows an execution hardly any more."""
 _WAIT_S: Final = 30.0
-"""For the end of an execution that is followed; then it is asked for again, as the caller may read it no more."""
+"""The length of one wait for a followed execution to end. Each new wait checks the caller's access again."""
 
 
 @Route(
@@ -80,9 +80,9 @@ async def get_lines(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def follow(call: Call) -> AnyReply:
-    """The same, live, as server-sent events `line`; the last event is `end`.
+    """Stream the logs of an execution's steps as server-sent `line` events.
 
-    It comes some time after the end of the execution.
+    The last event is `end`, which comes shortly after the execution has ended.
     """
     step = call.query().get("step")
     return event_stream(
@@ -91,7 +91,7 @@ async def follow(call: Call) -> AnyReply:
 
 
 async def _authorized_execution(call: Call) -> ExecutionView:
-    """The execution. Who may read it may read its lines: the engine is asked for it."""
+    """Fetch the execution, which checks the caller's access. Anyone who may read it may read its logs."""
     execution_id = await execution_id_of(call)
     with masked_reads():
         return await call.node.engine.get(execution_id)
@@ -124,7 +124,7 @@ async def _stream(
 
 
 async def _wait_ended(call: Call, execution_id: str) -> None:
-    """A leader that changes meanwhile is no end."""
+    """Wait until the execution ends or becomes inaccessible. The wait continues across leader changes."""
     while True:
         try:
             if (await call.node.engine.get(execution_id, wait_s=_WAIT_S)).status in TERMINAL:

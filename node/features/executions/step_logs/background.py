@@ -1,6 +1,7 @@
-"""Lines on their way: from this node's runners to the leader, from the leader to the other voters, to whoever reads.
+"""Sends step log lines from this node's runners to the leader and the other voters, and serves readers.
 
-Every voter gets every line, so that any of them may be lost. One that was down lacks some; a reader asks them all.
+Every voter gets every line, so the logs survive the loss of any voter. A voter that was down lacks some lines, so a
+read queries all of them.
 """
 
 from __future__ import annotations
@@ -59,17 +60,17 @@ T = TypeVar("T")
 
 CALL_TIMEOUT_S: Final = 5.0
 PEER_TIMEOUT_S: Final = 1.0
-"""Of what a voter asks the others within such a call: one that is down must not take all of its time."""
+"""The timeout of nested calls to other voters. A voter that is down must not use up `CALL_TIMEOUT_S`."""
 REFUSALS_TIMEOUT_S: Final = 0.2
-"""The same for refusals: `why` is asked most when a voter is down."""
+"""The shorter timeout for reading access denials, because `why` is used most when a voter is down."""
 RETRY_S: Final = 0.5
 DRAIN_S: Final = 0.5
-"""At a stop: for the last lines that steps have printed."""
+"""The time to send the remaining lines at shutdown."""
 BATCH_BYTES_MAX: Final = 512 * 1024
-"""Of one message: one frame, and one short transaction."""
+"""The size limit of one message, so that it fits in one frame and one short transaction."""
 FOLLOW_INTERVAL_S: Final = 0.3
 SETTLE_S: Final = 1.0
-"""After the end of an execution, for its last lines to arrive."""
+"""The time to wait for the last lines after an execution has ended."""
 VOTE_CHECK_S: Final = 2.0
 """The interval at which a node that has never voted checks whether it has become a voter."""
 DROP_NOTICES_MAX: Final = 1000
@@ -89,11 +90,11 @@ _decode_read_result: Final = msgspec.msgpack.Decoder(StepLogReadResult).decode
 
 
 class StepLogService(BackgroundService):
-    """Owner of the lines of one node. With a data directory it keeps those of the cluster."""
+    """Forwards the step logs of one node. With a data directory, it also stores those of the whole cluster."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """Raises sqlite3.Error, StoreDamaged."""
+        """Create the service for a node. Raises `sqlite3.Error` or `StoreDamaged`."""
         logs = cls(
             node_id=node.node_id,
             calls=node.calls,
@@ -120,10 +121,13 @@ class StepLogService(BackgroundService):
         wall: Callable[[], float] = time.time,
         level: Callable[[], int] = lambda: LEVEL,
     ) -> None:
-        """`data_dir`: None on a node that holds no log. Raises sqlite3.Error, StoreDamaged."""
+        """Open the store, unless `data_dir` is None (a node without a Raft log).
+
+        Raises `sqlite3.Error` or `StoreDamaged`.
+        """
         self._node_id = node_id
         self._calls = calls
-        self._coordinator = coordinator  # it knows what is held
+        self._coordinator = coordinator  # Knows the legal holds.
         self._watch = watch
         self._voters = voters
         self._wall = wall
@@ -138,11 +142,10 @@ class StepLogService(BackgroundService):
         self._has_pending = asyncio.Event()
         self._sent = asyncio.Event()
         self._sent.set()
-        self._number = int(
-            wall() * 1e6
-        )  # above those of earlier starts, as long as fewer than a million a second came
+        # Higher than before a restart, at under a million lines per second.
+        self._number = int(wall() * 1e6)
         self._lines_total = self._dropped_total = 0
-        self._has_refusals = False  # in the outbox
+        self._has_refusals = False  # Whether the outbox contains access denials.
         if self._store is not None:
             calls.serve(PUT, self._on_put)
             calls.serve(COPY, self._on_copy)
@@ -152,15 +155,18 @@ class StepLogService(BackgroundService):
             calls.serve(PAGE, self._on_page)
 
     async def close(self) -> None:
-        """Let go of the file. After `run` has ended."""
+        """Close the store. Call this after `run` has ended."""
         if self._store is not None:
             await self._in_thread(self._store.close)
             self._store = None
         self._thread.shutdown(wait=False)
 
     async def scrub(self, coordinator: Coordinator) -> None:
-        """Take off this disk what executions had printed before they were resealed, unless they are held. Raises
-        Unavailable while the history may still have records from before that, StorageFull."""
+        """Erase from this disk the lines that executions printed before they were re-encrypted.
+
+        Executions under legal hold are skipped. Raises `Unavailable` while the history may still have records from
+        before the re-encryption, or `StorageFull`.
+        """
         stores = coordinator.stores
         if stores.gap is not None:
             raise Unavailable(
@@ -186,7 +192,7 @@ class StepLogService(BackgroundService):
             raise Unavailable(f"logs.db could not be written anew: {error}; look at the disk") from error
 
     def figures(self) -> dict[str, Any]:
-        """For the metrics."""
+        """Return the values of the step log metrics."""
         values = {"lines_total": self._lines_total, "dropped_total": self._dropped_total}
         return values if self._store is None else {**values, "bytes": self._store.bytes}
 
@@ -196,7 +202,7 @@ class StepLogService(BackgroundService):
     # ---- from the runners -------------------------------------------------------------------------------------
 
     def on_step_logs(self, lines: Iterable[LogLine]) -> None:
-        """For the pool: steps have said this. What belongs to no attempt is only in the node's own log."""
+        """Queue lines from the runner pool. Lines that belong to no attempt appear only in the node's own log."""
         now = self._wall()
         for line in lines:
             if line.execution_id is None:
@@ -236,7 +242,7 @@ class StepLogService(BackgroundService):
         )
 
     async def run(self) -> None:
-        """Send what comes, a moment's lines together. A part of the node that never ends."""
+        """Send queued lines in batches until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._start_coverage())
             await self._send_loop()
@@ -256,7 +262,7 @@ class StepLogService(BackgroundService):
     async def _send_loop(self) -> None:
         while True:
             await self._has_pending.wait()
-            if not self._has_refusals:  # somebody is about to ask why
+            if not self._has_refusals:  # Denials are sent at once, because a `why` request is likely.
                 await asyncio.sleep(self.settings.send_interval_s)
             while self._outbox:
                 batch = self._next_batch()
@@ -290,7 +296,7 @@ class StepLogService(BackgroundService):
         return True
 
     async def drain(self, timeout_s: float = DRAIN_S) -> None:
-        """Until the last lines are sent, or the time is over."""
+        """Wait until the remaining lines are sent, or the timeout expires."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._sent.wait()
@@ -326,7 +332,7 @@ class StepLogService(BackgroundService):
     async def _call_other_voters(
         self, method: str, payload: bytes, timeout_s: float = PEER_TIMEOUT_S
     ) -> list[bytes]:
-        """The answers of the other voters, as far as they answer."""
+        """Call all other voters, and return the responses that arrive in time."""
         others = sorted(self._voters() - {self._node_id})
         waits_s = dict.fromkeys(others, timeout_s)
         if (vicinity := self._watch.vicinity) is not None:
@@ -361,7 +367,7 @@ class StepLogService(BackgroundService):
         return self._store is not None and not self._watch.is_standby()
 
     async def _gather_remotely(self, method: str, execution_id: str) -> bytes:
-        """By a voter of this region, else by the leader."""
+        """Have a voter in this region, or else the leader, gather the lines."""
         payload, vicinity = execution_id.encode(), self._watch.vicinity
         for gatherer in vicinity.replicas_here() if vicinity is not None else ():
             with contextlib.suppress(Unavailable):
@@ -378,8 +384,10 @@ class StepLogService(BackgroundService):
         )
 
     async def read(self, execution_id: str) -> list[StepLine]:
-        """Everything that is kept of an execution, in order. Raises Unavailable on a worker or standby that finds no
-        leader."""
+        """Return all stored lines of an execution, in order.
+
+        Raises `Unavailable` on a worker or standby that finds no leader.
+        """
         return (await self.gather(execution_id)).lines
 
     async def gather(self, execution_id: str) -> GatheredStepLogs:
@@ -451,11 +459,11 @@ class StepLogService(BackgroundService):
         return _decode_page(await self._calls.call(voter, PAGE, _encode(after), timeout_s=CALL_TIMEOUT_S))
 
     async def told_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
-        """See KeepsLines."""
+        """Return the last `count_max` lines as JSON objects. See `StepLogSource`."""
         return [line_object(line) for line in (await self.read(execution_id))[-count_max:]]
 
     async def refusals(self, execution_id: str) -> list[StepRefusal]:
-        """See KeepsRefusals. Those of this node's own steps are waited for."""
+        """Return an execution's access denials, after waiting briefly for this node's own. See `StepRefusalSource`."""
         if self._has_refusals:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(SETTLE_S):
@@ -463,13 +471,15 @@ class StepLogService(BackgroundService):
         found = []
         for line in await self.read(execution_id + REFUSALS_SUFFIX):
             line_fields = {"step": line.step, "attempt": line.attempt, "time": line.time, "text": line.text}
-            with contextlib.suppress(msgspec.ValidationError):  # the line that says that the rest is dropped
+            with contextlib.suppress(msgspec.ValidationError):  # Skips the truncation notice.
                 found.append(msgspec.convert(line.fields | line_fields, StepRefusal))
         return found
 
     async def follow(self, execution_id: str, ended: asyncio.Future[Any]) -> AsyncIterator[list[StepLine]]:
-        """Lines as they come, each once, until `ended` is done and the last ones have arrived. An empty list now and
-        then says that nothing has come."""
+        """Yield new lines, each once, until `ended` is done and the last lines have arrived.
+
+        An empty list is yielded periodically while there are no new lines.
+        """
         seen: set[tuple[str, int]] = set()
         after = 0
         is_last = False
@@ -492,7 +502,7 @@ class StepLogService(BackgroundService):
 
 
 def merge_lines(copies: Sequence[Sequence[StepLine]]) -> list[StepLine]:
-    """Each line once, in order."""
+    """Merge the lines from several stores, sorted and without duplicates."""
     lines = {(line.node, line.number): line for copy in copies for line in copy}
     return sorted(lines.values(), key=lambda line: line.order)
 

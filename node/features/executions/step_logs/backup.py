@@ -18,7 +18,7 @@ LINES: Final = "lines"
 RECLASSIFIED: Final = "reclassified"
 """The backup's table of the executions whose lines a scrub has deleted. Each row is an ID."""
 COVERAGE: Final = "coverage"
-"""The backup's table with one row, the `Coverage` of its lines."""
+"""The backup's table with one row, the `StepLogCoverage` of its lines."""
 
 
 def install_logs(data_dir: Path, frames: Iterable[tuple[str, list[list[Any]]]]) -> None:

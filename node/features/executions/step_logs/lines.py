@@ -1,4 +1,7 @@
-"""A line of a step's output, and the messages about lines. Arrays on the wire: new fields go to the end."""
+"""The type of a step log line, and the messages that nodes exchange about lines.
+
+They are encoded as arrays, so new fields must be added at the end.
+"""
 
 from __future__ import annotations
 
@@ -7,24 +10,24 @@ from typing import Any, Final
 from msgspec import Struct
 
 PUT: Final = "logs.put"
-"""Lines -> nothing. To the leader, who keeps them and gives them to the other voters."""
+"""Sends lines to the leader, which stores them and copies them to the other voters. The response is empty."""
 COPY: Final = "logs.copy"
-"""Lines -> nothing. From the leader to another voter."""
+"""Copies lines from the leader to another voter. The response is empty."""
 READ: Final = "logs.read"
-"""Look -> Found: what this voter has."""
+"""Reads one voter's lines: `StepLogReadRequest` -> `StepLogReadResult`."""
 GATHER: Final = "logs.gather"
-"""An execution's id -> list of StepLine: what all voters have. For nodes that hold no log."""
+"""Collects the lines of all voters for a node without a store: execution ID -> list of `StepLine`."""
 GATHER_COVERED: Final = "logs.gather_covered"
-"""An execution's id -> Gathered. It replaces GATHER from feature level 20 on."""
+"""Replaces `GATHER` from feature level 20 on: execution ID -> `GatheredStepLogs`."""
 PAGE: Final = "logs.page"
-"""A row number -> Page: this voter's next lines of all executions, for a backup."""
+"""Reads a voter's next lines of all executions for a backup: row number -> `StepLogPage`."""
 
 REFUSALS_SUFFIX: Final = "/refused"
-"""Behind the id of an execution: what its steps were refused is kept under this name as well, where no step writes."""
+"""The suffix of an execution ID under which access denials are also stored. Steps cannot write there."""
 
 
 class StepLine(Struct, frozen=True, array_like=True):
-    """`node` and `number` name it; `time` is the wall clock's where it was written."""
+    """One line of a step's output. `node` and `number` identify it, and `time` is from that node's clock."""
 
     node: str
     number: int
@@ -39,12 +42,12 @@ class StepLine(Struct, frozen=True, array_like=True):
 
     @property
     def order(self) -> tuple[float, str, int]:
-        """Lines are shown in this order."""
+        """The sort key for display."""
         return (self.time, self.node, self.number)
 
 
 class StepLogReadRequest(Struct, frozen=True, array_like=True):
-    """For lines of one execution that came to this store after its row `after`."""
+    """A request for the lines of one execution that a store received after its row `after`."""
 
     execution_id: str
     after: int = 0
@@ -62,7 +65,7 @@ class StepLogCoverage(Struct, frozen=True, array_like=True):
 
 
 class StepLogReadResult(Struct, frozen=True, array_like=True):
-    """`row`: the last one that was looked at."""
+    """The lines that one store has for an execution. `row` is the last row that was read."""
 
     lines: list[StepLine]
     row: int

@@ -1,4 +1,4 @@
-"""Of the lines that steps print; `background.py` counts them."""
+"""The metrics of step logs, which `background.py` counts."""
 
 from __future__ import annotations
 

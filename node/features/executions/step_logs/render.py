@@ -1,4 +1,4 @@
-"""Lines of steps as JSON."""
+"""Renders step log lines as JSON for the API."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from node.features.executions.step_logs.lines import StepLine
 
 
 def line_object(line: StepLine) -> dict[str, Any]:
-    """A line as the API tells it."""
     data: dict[str, Any] = {
         "id": f"{line.node}-{line.number}",
         "time": time_text(line.time),

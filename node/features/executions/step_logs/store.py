@@ -1,10 +1,13 @@
-"""`logs.db`: lines by execution, in the order in which they came. Methods block; one thread at a time.
+"""Stores step log lines in `logs.db`, by execution and in order of arrival.
 
-Three bounds: an execution may have `execution_bytes_max` of lines, then one more says that the rest is dropped; all
-together may have `bytes_max`; none is kept for longer than `keep_s`. Executions go as a whole, those that were silent
-for longest first.
+Methods block, and only one thread may call them at a time. There are three limits:
 
-One that is held when its turn comes is **set aside**: its `newest` is 0, and its bytes count no more.
+- An execution can have `execution_bytes_max` of lines. A final line then says that the rest is dropped.
+- All executions together can have `bytes_max`.
+- Lines are retained for `keep_s`.
+
+An execution's lines are evicted together, and the least recently written execution goes first. An execution under legal
+hold becomes **exempt** instead: its `newest` is set to 0, and its bytes no longer count.
 """
 
 from __future__ import annotations
@@ -44,9 +47,9 @@ CREATE TABLE IF NOT EXISTS coverage (one INTEGER PRIMARY KEY, row BLOB NOT NULL)
 CREATE TABLE IF NOT EXISTS reclassified (id TEXT PRIMARY KEY) WITHOUT ROWID
 """
 LINE_BYTES: Final = 150
-"""Of a line beside its text, with its places in the indexes."""
+"""The storage overhead of a line beyond its text, including its index entries."""
 _EVICTIONS_PER_WRITE_MAX: Final = 50
-"""Executions; as much as may come anew with one write, and some ten milliseconds."""
+"""The most executions that one write evicts (about 10 ms). One write can add about as many."""
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(StepLine).decode
@@ -54,7 +57,7 @@ _decode: Final = msgspec.msgpack.Decoder(StepLine).decode
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepLogSettings:
-    """Bounds of what steps print; that of one attempt is the worker's `log_bytes_per_attempt_max`."""
+    """Limits of step logs. The limit for one attempt is the worker's `log_bytes_per_attempt_max`."""
 
     execution_bytes_max: int = 1024 * 1024
     """Maximum size of one execution's step logs, sized to fit one API response. Further lines are dropped."""
@@ -74,16 +77,16 @@ class StepLogSettings:
 
 
 class StepLogStore:
-    """Owner of the file."""
+    """The SQLite database of step logs on one node."""
 
     def __init__(self, path: Path, settings: StepLogSettings) -> None:
-        """Raises sqlite3.Error, StoreDamaged."""
+        """Open or create the database. Raises `sqlite3.Error` or `StoreDamaged`."""
         self._settings = settings
         self._path = path
         is_new = not path.exists()
         self._connection = open_database(path, _SCHEMA, version=_FORMAT)
-        self._connection.execute("PRAGMA synchronous=NORMAL")  # lines are no promise
-        self._exempt_cursor = ""  # those that are set aside are looked at in rounds
+        self._connection.execute("PRAGMA synchronous=NORMAL")  # Step logs have no durability guarantee.
+        self._exempt_cursor = ""  # Exempt executions are rechecked round-robin.
         self.bytes: int = self._connection.execute(
             "SELECT coalesce(sum(bytes), 0) FROM executions"
         ).fetchone()[0]
@@ -150,11 +153,10 @@ class StepLogStore:
         )
 
     def close(self) -> None:
-        """Let go of the file."""
         self._connection.close()
 
     def add(self, lines: Sequence[StepLine], now: float) -> None:
-        """Keep those that are not here yet, and forget what is due. All or nothing (sqlite3.Error)."""
+        """Add the new lines and evict old executions, in one transaction. Raises `sqlite3.Error`."""
         with self._transaction():
             for line in lines:
                 self._add(line, now)
@@ -162,7 +164,7 @@ class StepLogStore:
                 self._evict(execution_id)
 
     def add_without_evicting(self, lines: Sequence[StepLine], now: float) -> list[str]:
-        """The same, but what is due is returned, with some that are set aside: for `forget_but`."""
+        """Add the new lines, and return the candidates for `evict_except`, including some exempt ones to recheck."""
         with self._transaction():
             for line in lines:
                 self._add(line, now)
@@ -174,7 +176,7 @@ class StepLogStore:
         return [id for (id,) in exempt_rows] + self._eviction_candidates(now, after=0.0)
 
     def evict_except(self, candidates: Sequence[str], exempt: Collection[str]) -> None:
-        """Forget these, but set aside what is of the `spared` executions. All or nothing (sqlite3.Error)."""
+        """Evict the candidates in one transaction, but retain those in `exempt`. Raises `sqlite3.Error`."""
         with self._transaction():
             for id in candidates:
                 if id.removesuffix(REFUSALS_SUFFIX) in exempt:
@@ -230,7 +232,7 @@ class StepLogStore:
         return row[0] if row else 0
 
     def _eviction_candidates(self, now: float, *, after: float) -> list[str]:
-        """Those that are due to go, of the ones whose `newest` is above `after`."""
+        """Return the executions to evict because of age or total size, among those with `newest` above `after`."""
         settings, remaining = self._settings, self.bytes
         oldest = self._connection.execute(
             "SELECT id, bytes, newest FROM executions WHERE newest > ? ORDER BY newest LIMIT ?",
@@ -257,7 +259,10 @@ class StepLogStore:
         self._connection.execute("DELETE FROM executions WHERE id = ?", (execution_id,))
 
     def drop_unencrypted(self, reencrypted: Mapping[str, float]) -> None:
-        """Of executions that were resealed then, only what a retry has printed since under their keys stays."""
+        """Delete the lines of executions that were re-encrypted at the given times.
+
+        Only the lines that a retry has printed since then, encrypted with the execution's keys, remain.
+        """
         with self._transaction():
             for id, at in reencrypted.items():
                 for line in [
@@ -279,7 +284,10 @@ class StepLogStore:
         self.bytes -= size
 
     def overwrite(self) -> None:
-        """Leave no byte of what `drop_unsealed` has dropped. Raises StorageFull, OSError, sqlite3.Error."""
+        """Rewrite the file, so that no byte of the lines that `drop_unencrypted` has deleted remains.
+
+        Raises `StorageFull`, `OSError` or `sqlite3.Error`.
+        """
         if self._connection.execute("SELECT 1 FROM to_overwrite").fetchone():
             rebuild(self._connection, self._path, lambda: False)
             if not empty_wal(self._connection, self._path):
@@ -287,7 +295,7 @@ class StepLogStore:
             self._connection.execute("DELETE FROM to_overwrite")
 
     def read(self, request: StepLogReadRequest) -> StepLogReadResult:
-        """In the order in which they came."""
+        """Return the requested lines in order of arrival."""
         rows = self._connection.execute(
             "SELECT row, line FROM lines WHERE execution = ? AND row > ? ORDER BY row",
             (request.execution_id, request.after),

@@ -1,12 +1,15 @@
-"""The process that answers GraphQL for a node. It knows the node by its OpenAPI document alone, has no credentials, and
-gets every fact by asking for an operation of the HTTP API, which the node carries out for whoever sent the query.
+"""The subprocess that resolves GraphQL requests for a node.
 
-    schema.py      the schema, of the document: types.py, operations.py; by hand names.py, links.py, live.py, moments.py
-    plan.py        a query: read, checked, bounded, priced
-    execution.py   a plan, level by level; it says what it wants of the node, and has no I/O
-    jobs.py        from what the node sends to what it gets back
-    process.py     socket, threads, and the end of what takes too long
+It knows only the node's OpenAPI document, and has no credentials. It gets all data by requesting HTTP API operations,
+which the node runs on behalf of the query's sender. Start with `jobs.py`.
 
-`messages.py` and `limits.py` are all that the node imports of this (node/features/graphql). `schema.graphql` is the
-contract. ADR 0051 says why it is so.
+    schema.py      generates the schema from the OpenAPI document, with types.py and operations.py
+    plan.py        parses and validates a query, checks its limits and computes its cost
+    execution.py   executes a plan breadth-first, yielding requests instead of doing I/O
+    jobs.py        takes a job from the node and produces its result
+    process.py     the socket, the threads and the time limit
+
+The hand-written parts of the schema are in `names.py`, `relations.py`, `subscriptions.py` and `time_travel.py`. The
+node imports only `messages.py` and `limits.py`. `schema.graphql` is the public contract, and ADR 0051 explains the
+design.
 """

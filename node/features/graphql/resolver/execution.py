@@ -1,8 +1,10 @@
-"""A plan is carried out level by level: all that can be filled in is, then all that its fields want of the node is
-asked for at once. No I/O: `Execution.run` says what it wants, and is given the replies.
+"""Executes a query plan breadth-first, without I/O.
 
-What comes out is what the specification's algorithm gives (section 6), and tests compare it with graphql-core's. That
-one goes down field by field with a task for each that waits, and takes several times as long (docs/benchmarks.md).
+Each level fills in the available values, and then batches all requests that its fields need. `GraphqlExecutor.run`
+yields the requests and receives the replies.
+
+The result equals that of the specification's algorithm (section 6), and tests compare it with graphql-core's. That
+executor works depth-first with a task for each pending field, and takes several times as long (docs/benchmarks.md).
 """
 
 from __future__ import annotations
@@ -28,10 +30,10 @@ from node.features.graphql.resolver.messages import OperationReply, OperationReq
 from node.features.graphql.resolver.plan import GraphqlPlan
 
 ExecutionGenerator = Generator[tuple[list[OperationRequest], float | None], list[OperationReply], None]
-"""Says what it wants and how long that may take."""
+"""A generator that yields batches of requests with their timeout, and receives the replies."""
 
 ResponseSlot = tuple[Any, str | int, bool, "ResponseSlot | None"]
-"""Where a value stands: in which object or list, under which key, whether it may be null; and where that stands."""
+"""The location of a value in the response: its container, its key, whether it is nullable, and the parent slot."""
 
 _SMALLER_QUERY_ADVICE: Final = (
     "Ask for less at once: in several queries, with a smaller `first`, or without big values."
@@ -40,7 +42,7 @@ _decode: Final = msgspec.json.Decoder().decode
 
 
 class QueryAbortedError(Exception):
-    """The whole answer is given up."""
+    """The query exceeded a limit, so the entire response is discarded."""
 
     def __init__(self, failure: GraphqlFailure) -> None:
         super().__init__()
@@ -49,7 +51,9 @@ class QueryAbortedError(Exception):
 
 @dataclass(slots=True)
 class _PendingResolver:
-    """A reading that has said what it wants. `selected` None: it fills in an object, and gives no value."""
+    """A resolver that is waiting for its requests. If `selected` is None, it fills in an object and returns
+    nothing.
+    """
 
     resolver: ResolverGenerator[Any]
     selected: SelectedField | None
@@ -58,7 +62,7 @@ class _PendingResolver:
 
 
 class GraphqlExecutor:
-    """Of one plan, once. Owner of the answer while it grows."""
+    """Executes one plan once, and holds the response while it is built."""
 
     def __init__(self, plan: GraphqlPlan, request_id: str, clock: Callable[[], float]) -> None:
         self._plan = plan
@@ -68,7 +72,7 @@ class GraphqlExecutor:
         self._top: Json = {"data": {}}
         self.errors: list[Json] = []
         self.failures: list[tuple[GraphqlFailure, list[str | int]]] = []
-        """Of each error that is told, with its path."""
+        """The failure and path of each reported error."""
         self.omitted: list[GraphqlFailure] = []
         self._errors_more = 0
         self._waiting: list[_PendingResolver] = []
@@ -77,11 +81,11 @@ class GraphqlExecutor:
 
     @property
     def data(self) -> Json | None:
-        """Once it has run."""
+        """The response data, which is complete after `run` has finished."""
         return self._top["data"]  # type: ignore[no-any-return]
 
     def run(self, root: Any = None) -> ExecutionGenerator:
-        """Raises TooMuch."""
+        """Execute the plan. Raises `QueryAbortedError`."""
         fields, out = self._plan.root.fields, self._top["data"]
         slot: ResponseSlot = (self._top, "data", True, None)
         out.update(dict.fromkeys(each.key for each in fields))
@@ -102,7 +106,7 @@ class GraphqlExecutor:
             self.errors.append(too_large(text, "errors_max", limits.errors_max, "").to_json(self._request_id))
 
     def _run_mutation(self, index: int) -> ExecutionGenerator:
-        """A mutation has the time that its route takes; what was read before it counts no more."""
+        """Run one mutation without a timeout of its own, then clear the cached reads and reset the deadline."""
         [waiting], self._waiting = self._waiting, []
         [reply] = yield [msgspec.structs.replace(waiting.requests[0], mutation=index)], None
         self._responses.clear()
@@ -152,7 +156,7 @@ class GraphqlExecutor:
     def _has_time(self) -> bool:
         return self.deadline - self._clock() > limits.query_s_max / 2
 
-    # ---- filling in -------------------------------------------------------------------------------------------
+    # ---- building the response -----------------------------------------------------------------------------
 
     def _fill(self, fields: Iterable[SelectedField], found: Any, out: Json, slot: ResponseSlot) -> None:
         for selected in fields:
@@ -211,7 +215,10 @@ class GraphqlExecutor:
     def _load_details(
         self, selection: TypeSelection, found: Json, out: Json, slot: ResponseSlot
     ) -> ResolverGenerator[None]:
-        """All its fields are of the later read. If that fails, those stand that the object came with."""
+        """Fetch an object's details, and resolve its fields from that newer read.
+
+        If the read fails, the properties that the object already had are still returned.
+        """
         assert selection.detail_loader is not None
         [details] = yield [selection.detail_loader.request(found, selection)]
         if not isinstance(details, GraphqlFailure):
@@ -231,7 +238,7 @@ class GraphqlExecutor:
             raise QueryAbortedError(too_large(found, "values_max", limits.values_max, _SMALLER_QUERY_ADVICE))
 
     def _fail(self, failure: GraphqlFailure, selected: SelectedField, slot: ResponseSlot) -> None:
-        """Null takes its place, or that of the nearest value above it that may be null."""
+        """Record a field error, and set the field or its nearest nullable ancestor to null."""
         path: list[str | int] = []
         at: ResponseSlot | None = slot
         is_null = False
@@ -248,13 +255,13 @@ class GraphqlExecutor:
 
 
 def _start_resolver(found: Any, context: ResolverContext) -> ResolverGenerator[Any]:
-    """What a `How.read` raises before its first request is a failure of its field, too."""
+    """Run a field's `read` in a generator, so that an error before its first request is a field error too."""
     assert context.selected.resolver.read is not None
     return (yield from context.selected.resolver.read(found, context))
 
 
 def _selection_for(selected: SelectedField, found: Json) -> TypeSelection:
-    """Where one of several types may stand."""
+    """Return the selection for the concrete type of a union or interface value."""
     if TYPE in found:
         return selected.selections[found[TYPE]]
     choices = [each for each in selected.selections.values() if each.type is not None]
@@ -269,13 +276,13 @@ def _schema_mismatch(selected: SelectedField, why: str) -> GraphqlFailure:
 
 
 def _decode_reply(reply: OperationReply) -> Any:
-    """Decoded, or a Failure."""
+    """Return the reply's decoded body, or a `GraphqlFailure`."""
     body = reply.body
     if not body.startswith((b"{", b"[")):
         return body.decode(errors="replace")
     try:
         response = _decode(body)
-    except msgspec.DecodeError:  # a workflow is kept as it was sent: it may have half a character
+    except msgspec.DecodeError:  # workflows are stored as sent, even with lone surrogates
         response = _decode(json.dumps(json.loads(body), ensure_ascii=False).encode(errors="replace"))
     if reply.awaits_approval:
         text = (

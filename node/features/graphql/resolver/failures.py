@@ -1,4 +1,4 @@
-"""Errors as an answer has them: with the `code` and `what_to_do` of the HTTP API in `extensions`."""
+"""GraphQL errors, which carry the HTTP API's `code` and `what_to_do` in `extensions`."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ _PROBLEM_FIELDS: Final = (
     *("what_to_do", "limit", "retry_after_s", "leader_id", "elsewhere", "problems"),
     *("last_event", "exact_until", "position"),
 )
-_MESSAGE_CHARS_MAX: Final = 1000  # of graphql-core's, which quote what was sent
+_MESSAGE_CHARS_MAX: Final = 1000  # graphql-core's messages quote the client's input
 
 
 class GraphqlFailure(Exception):
-    """A field has no value, or a document is refused."""
+    """A field error, or a reason why a document is rejected."""
 
     def __init__(
         self, code: str, message: str, what_to_do: str = "", *, status: int = 0, **more: Any
     ) -> None:
-        """`status`: of the HTTP API's answer, where there was one."""
+        """`status` is the status of the HTTP API's response, if there was one."""
         super().__init__(message)
         self.code = code
         self.message = message
@@ -30,21 +30,21 @@ class GraphqlFailure(Exception):
         self.extensions: Json = {"code": code, "what_to_do": what_to_do, **more}
 
     def to_json(self, request_id: str, nodes: Sequence[Node] = (), path: Sequence[str | int] = ()) -> Json:
-        """An entry of `errors`."""
+        """Return the entry for the response's `errors` list."""
         entry: Json = {**GraphQLError(self.message, nodes or None, path=path or None).formatted}
         return entry | {"extensions": {**self.extensions, "request_id": request_id}}
 
 
 class DocumentRejectedError(Exception):
-    """Nothing of a document runs."""
+    """A document was rejected before any of it ran."""
 
     def __init__(self, reasons: Sequence[tuple[GraphqlFailure, GraphQLError | None]]) -> None:
-        """Each with what knows its place in the text."""
+        """`reasons` pairs each failure with the error that holds its source location, if any."""
         super().__init__()
         self.reasons = reasons
 
     def to_json(self, request_id: str) -> list[Json]:
-        """All of `errors`."""
+        """Return the response's complete `errors` list."""
         entries = [failure.to_json(request_id) for failure, _ in self.reasons]
         for entry, (_, error) in zip(entries, self.reasons, strict=True):
             if error is not None and error.locations:
@@ -53,13 +53,13 @@ class DocumentRejectedError(Exception):
 
 
 def failure_from_problem(problem: Mapping[str, Any]) -> GraphqlFailure:
-    """What a route has answered."""
+    """Convert a problem response of the HTTP API to a failure."""
     more = {name: problem[name] for name in _PROBLEM_FIELDS if name in problem}
     return GraphqlFailure(problem["code"], problem["detail"], status=problem["status"], **more)
 
 
 def invalid_document(*errors: GraphQLError) -> DocumentRejectedError:
-    """What graphql-core has found."""
+    """Return the rejection for errors that graphql-core found in a document."""
     advice = "Correct it; `thaiyyal-node graphql --schema` and the console's page API show what can be asked."
     return DocumentRejectedError(
         [
@@ -72,11 +72,11 @@ def invalid_document(*errors: GraphQLError) -> DocumentRejectedError:
 def too_large(
     found: str, limit: str, bound: int, what_to_do: str, value: int | None = None
 ) -> GraphqlFailure:
-    """`found`: what is too much, in words; `value`: as a number."""
+    """Return the failure for an exceeded limit. `found` describes the excess, and `value` is the measured amount."""
     more: Json = {} if value is None else {"found": value}
     return GraphqlFailure("too_large", f"{found} (limit: {limit}={bound})", what_to_do, limit=limit, **more)
 
 
 def reject_document(failure: GraphqlFailure) -> DocumentRejectedError:
-    """For what has no place in the text."""
+    """Return the rejection for a failure that has no source location."""
     return DocumentRejectedError([(failure, None)])

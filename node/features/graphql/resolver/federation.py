@@ -1,4 +1,4 @@
-"""What makes the schema a subgraph of Apollo Federation, with executions and workflows as entities; and its text."""
+"""Makes the schema an Apollo Federation subgraph, with executions and workflows as entities, and prints its SDL."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from node.features.graphql.resolver.fields import (
 from node.features.graphql.resolver.relations import SchemaRelations
 from node.features.graphql.resolver.types import GraphqlTypeRegistry
 
-_VERSION: Final = "https://specs.apollo.dev/federation/v2.9"  # later ones are refused by some routers
+_VERSION: Final = "https://specs.apollo.dev/federation/v2.9"  # some routers reject later versions
 _ENTITIES: Final = ("Execution", "Workflow")
 
 _HEAD: Final = f"""\
@@ -43,7 +43,7 @@ schema @link(url: "{_VERSION}", import: ["@key", "@shareable"]) {{
 
 
 def directives() -> list[GraphQLDirective]:
-    """Those that the text uses: it can be read by tools that know nothing of federation."""
+    """Define the directives that the SDL uses, so that tools without federation support can read it."""
     imports = GraphQLList(GraphQLScalarType("link__Import"))
     fields = GraphQLNonNull(GraphQLScalarType("federation__FieldSet"))
     on_types = [DirectiveLocation.OBJECT, DirectiveLocation.INTERFACE]
@@ -60,7 +60,7 @@ def directives() -> list[GraphQLDirective]:
 def query(
     types: GraphqlTypeRegistry, relations: SchemaRelations, text: Callable[[], str]
 ) -> dict[str, GraphQLField]:
-    """The fields that a router asks for."""
+    """Return the `Query` fields that a federation router uses."""
 
     def read(_: Any, context: ResolverContext) -> ResolverGenerator[list[Any]]:
         entities = [_entity(each) for each in context.arguments["representations"]]
@@ -92,7 +92,7 @@ def query(
 
 
 def _entity(given: Json) -> tuple[str, str]:
-    """Raises Failure."""
+    """Return the type name and id of an entity representation. Raises `GraphqlFailure`."""
     if (
         not isinstance(given, dict)
         or given.get(TYPE) not in _ENTITIES
@@ -107,7 +107,7 @@ def _entity(given: Json) -> tuple[str, str]:
 
 
 def print_sdl(schema: GraphQLSchema) -> str:
-    """As `schema.graphql` has it. graphql-core prints no directives where they are used."""
+    """Return the SDL, as in `schema.graphql`. Applied directives are added here, because graphql-core omits them."""
     text = print_schema(schema)
     uses = {f"type {name} implements Node": '@key(fields: "id")' for name in _ENTITIES}
     for head, directive in (uses | {"type PageInfo": "@shareable"}).items():

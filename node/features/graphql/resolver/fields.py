@@ -1,4 +1,4 @@
-"""How a field gets its value. Each field of the schema has one `How`; `execution.py` carries it out."""
+"""Field resolvers and selections. Each schema field has one `FieldResolver`, which `execution.py` runs."""
 
 from __future__ import annotations
 
@@ -20,53 +20,62 @@ from node.features.graphql.resolver.messages import OperationRequest
 T = TypeVar("T")
 
 ResolverGenerator = Generator[list[OperationRequest], list[Any], T]
-"""Says what it wants of the node, and is given for each request its decoded answer, which others may have too and
-nobody changes, or a Failure. Raises Failure."""
+"""A generator that yields requests, and receives a decoded response or a `GraphqlFailure` for each.
+
+Responses may be shared between resolvers, and must not be modified. The generator may raise `GraphqlFailure`.
+"""
 
 TYPE: Final = "__typename"
-"""In an object that stands where several types may."""
+"""The key that names the concrete type of a union or interface value."""
 
 
 @dataclass(slots=True)
 class ResolverContext:
-    """One field of one query, as its `How` sees it. `arguments` are by the names of the HTTP API."""
+    """The input of a resolver, for one field of one query. `arguments` uses the HTTP API's names."""
 
     selected: SelectedField
     arguments: Json
     has_time: Callable[[], bool]
-    """Is there time to read on?"""
+    """Returns whether there is time for further reads."""
     omitted: list[GraphqlFailure]
-    """Why things are missing from a list that stands all the same."""
+    """Collects the failures of items that were omitted from a list that is still returned."""
 
 
 @dataclass(frozen=True, slots=True)
 class FieldResolver:
-    """It is a `prop` of the object; or `get` makes it of that and the arguments; or `read` asks the node."""
+    """Specifies how a field gets its value.
+
+    The value is the parent's property `prop`, or `get` computes it from the parent and the arguments, or `read`
+    requests it from the node.
+    """
 
     prop: str = ""
     get: Callable[[Any, Json], Any] | None = None
     read: Callable[[Any, ResolverContext], ResolverGenerator[Any]] | None = None
     size: Callable[[Json], int] | None = None
-    """For the cost, where `first` and `last` do not say it: how many objects it gives, beside those counted above."""
+    """Returns the number of objects to charge for, if `first` and `last` do not give it.
+
+    Objects that a parent field has already counted are excluded.
+    """
     cost: int = 1
-    """Of each object that it reads."""
+    """The cost of each object that the field reads."""
     is_first: bool = False
-    """Nothing else is read before it has its value."""
+    """Whether the field must be resolved before anything else is read."""
 
 
 @dataclass(frozen=True, slots=True)
 class DetailLoader:
-    """Of a type whose objects may come without some of their properties, as lines of a list do."""
+    """Loads the missing properties of partial objects, such as the summaries in a list."""
 
     props: frozenset[str]
-    """Those that may be missing."""
+    """The properties that may be missing."""
     lacks: Callable[[Json, TypeSelection], bool]
     request: Callable[[Json, TypeSelection], OperationRequest]
 
 
 @dataclass(slots=True)
 class SelectedField:
-    """A field in a query, with all that is selected below it, by the type that its value may have."""
+    """A field in a query, with its sub-selection for each type that its value can have."""
 
     key: str
     name: str
@@ -75,16 +84,16 @@ class SelectedField:
     resolver: FieldResolver
     selections: dict[str, TypeSelection]
     plain: type | None = None
-    """A property of this Python type is in the answer as it is."""
+    """The Python type whose values are copied to the response without coercion."""
 
     def selection_for(self, name: str) -> TypeSelection:
-        """What is selected of this type; nothing, if its value never is one."""
+        """Return the sub-selection for a type. It is empty if the field can never have that type."""
         return self.selections.get(name) or TypeSelection(None, [])
 
 
 @dataclass(slots=True)
 class TypeSelection:
-    """What is selected of one type at one place. `props`: the properties that this needs."""
+    """The fields selected on one type at one position in a query. `props` holds the properties that they need."""
 
     type: GraphQLObjectType | None
     fields: list[SelectedField]
@@ -102,7 +111,7 @@ def field_of(
     arguments: Mapping[str, GraphQLArgument] | None = None,
     deprecation: str | None = None,
 ) -> GraphQLField:
-    """With its `How`."""
+    """Return a GraphQL field with `resolver` attached."""
     return GraphQLField(
         kind,
         dict(arguments or {}),
@@ -113,7 +122,7 @@ def field_of(
 
 
 def fetch_one(request: OperationRequest) -> ResolverGenerator[Any]:
-    """Its answer."""
+    """Send one request and return its response, or raise its failure."""
     [response] = yield [request]
     if isinstance(response, GraphqlFailure):
         raise response
@@ -121,7 +130,7 @@ def fetch_one(request: OperationRequest) -> ResolverGenerator[Any]:
 
 
 def fetch_optional(request: OperationRequest) -> ResolverGenerator[Any]:
-    """Its answer; None for what is not there, or not for the caller."""
+    """Send one request and return its response, or None if the resource is missing or hidden from the caller."""
     try:
         return (yield from fetch_one(request))
     except GraphqlFailure as failure:

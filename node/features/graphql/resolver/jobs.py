@@ -1,4 +1,4 @@
-"""From a job of the node to its end. No I/O, and the clock is an argument."""
+"""Runs a job from the node to completion. There is no I/O, and the clock is an argument."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from node.features.graphql.resolver.subscriptions import CHANGE_LIST_SIZE, POLLE
 JobGenerator = Generator[OperationBatch, list[OperationReply], JobDone | SubscriptionSpec]
 
 changed_objects_max: Final = 2000
-"""Of one message of `changes`, however little is selected of each."""
+"""The maximum number of objects in one `changes` message, however few fields are selected."""
 _CHANGE_LIST_FIELDS: Final = frozenset(
     {"executions", "deadLetters", "deadLettersGone", "workflows", "workflowsGone"}
 )
@@ -43,7 +43,7 @@ _encode: Final = msgspec.json.Encoder().encode
 
 
 def run_job(documents: DocumentCache, job: GraphqlJob, clock: Callable[[], float]) -> JobGenerator:
-    """Raises only for a fault of ours."""
+    """Run a job, yielding its request batches. An exception always indicates a bug."""
     try:
         document = documents.read(job.text)
         if job.mode == "check":
@@ -73,12 +73,12 @@ def run_job(documents: DocumentCache, job: GraphqlJob, clock: Callable[[], float
 
 
 def abort_job(job: GraphqlJob, failure: GraphqlFailure, cost: int | None = None) -> JobDone:
-    """In the middle."""
+    """Return the result of a job that was aborted during execution."""
     return JobDone(job.job, [GraphqlResult(b"null", _encode([failure.to_json(job.request_id)]), cost)])
 
 
 def _variables(job: GraphqlJob, document: ParsedDocument, operation: OperationDefinitionNode) -> Json:
-    """The node has seen to it that they are an object. Raises Refused."""
+    """Decode the variables, which the node has checked to be an object. Raises `DocumentRejectedError`."""
     size = len(job.variables)
     if operation.operation is OperationType.SUBSCRIPTION and size > limits.subscription_bytes_max:
         found, advice = f"the variables have {size} bytes", "Send only those that the subscription uses."
@@ -110,11 +110,11 @@ def _run(
 
 
 def _result(plan: GraphqlPlan, executor: GraphqlExecutor) -> GraphqlResult:
-    """Raises TooMuch."""
+    """Encode the response. Raises `QueryAbortedError` if it is too large."""
     limit = "answer_bytes_max", limits.answer_bytes_max, "Ask for less at once, or without big values."
     try:
         data = _encode(executor.data)
-    except MemoryError:  # a big value that was read once may stand in thousands of places
+    except MemoryError:  # a large value, read once, may appear thousands of times
         raise QueryAbortedError(too_large("the answer would have hundreds of megabytes", *limit)) from None
     if len(data) > limits.answer_bytes_max:
         raise QueryAbortedError(too_large(f"the answer has {len(data)} bytes", *limit, len(data)))
@@ -147,7 +147,7 @@ def _subscribed(job: GraphqlJob, plan: GraphqlPlan) -> SubscriptionSpec:
 
 
 def _outline(plan: GraphqlPlan, selected: SelectedField) -> list[Any]:
-    """All that its answer depends on, however the document says it."""
+    """Return a normalized form of the selection, which determines the response however the document is written."""
     return [
         (name, each.key, each.name, plan.arguments.get(id(each)), _outline(plan, each))
         for name, selection in selected.selections.items()
@@ -158,7 +158,7 @@ def _outline(plan: GraphqlPlan, selected: SelectedField) -> list[Any]:
 def _changes_message(
     job: GraphqlJob, news: ChangeBatch, plan: GraphqlPlan, executor: GraphqlExecutor
 ) -> JobDone:
-    """Of `changes`. Raises TooMuch."""
+    """Build one message of the `changes` subscription. Raises `QueryAbortedError`."""
     [stream] = plan.root.fields
     if executor.data is None:
         return JobDone(job.job, [_result(plan, executor)], news.seen)
@@ -168,7 +168,7 @@ def _changes_message(
     if is_missed := news.missed or bool(executor.omitted):
         keys = [each.key for each in selection.fields if each.name == "missed"]
         out.update(dict.fromkeys(keys, True))
-        if not keys:  # it is never left out in silence
+        if not keys:  # missed changes are always reported
             failure = GraphqlFailure(
                 "missed", "changes before this message are not told", "Ask for what you show again."
             )
@@ -188,7 +188,7 @@ def _changes_message(
 def _deduplicate_polled(
     news: ChangeBatch, selection: TypeSelection, out: Json, executor: GraphqlExecutor
 ) -> dict[str, bytes]:
-    """See `Done.seen`. What is as it was in the message before is taken out of this one."""
+    """Return the digests for `JobDone.seen`, and null the polled fields that are unchanged since the last message."""
     seen = dict(news.seen)
     for name in POLLED_FIELDS.keys() & news.looks:
         keys = [each.key for each in selection.fields if each.name == name]

@@ -1,41 +1,47 @@
-"""The bounds of GraphQL. A refusal names the one that it is for, and the value that was found."""
+"""GraphQL limits. An error names the limit that was exceeded and the value that was found."""
 
 from __future__ import annotations
 
 from typing import Final
 
-# Of a document; checked before anything runs.
+# Limits on a document, checked before anything runs.
 document_bytes_max: Final = 64 * 1024
 tokens_max: Final = 2000
 depth_max: Final = 12
 aliases_max: Final = 30
 mutations_max: Final = 10
 fields_max: Final = 5000
-"""With every fragment written out: twelve of them that each use the next one thrice are half a million."""
+"""The field count with all fragments expanded.
+
+Twelve fragments that each use the next one three times expand to half a million fields.
+"""
 cost_max: Final = 10_000
 variables_bytes_max: Final = 16 * 1024 * 1024
-"""Each as often as the operation uses it."""
+"""The total size of the variables, counting each once for every use in the operation."""
 subscription_bytes_max: Final = 64 * 1024
-"""Of the variables of a subscription, which the node keeps for as long as that lasts."""
+"""The size of a subscription's variables, which the node holds in memory until the subscription ends."""
 LIST_SIZE: Final = 10
-"""What the cost takes a list for that has no `first`."""
+"""The length that the cost calculation assumes for a list without `first`."""
 COMPUTED_COST: Final = cost_max // LIST_SIZE
-"""Of what is computed from a recording: too much for a list without `first`, which may have any length."""
+"""The cost of a field that is computed from a recording.
 
-# Of a query while it runs.
+It is high enough to rule out such a field in a list without `first`, whose length is unbounded.
+"""
+
+# Limits on a running query.
 query_s_max: Final = 10.0
-"""Beside what it asks to wait, by `waitS`."""
+"""The time limit, in addition to any wait that the query requests with `waitS`."""
 address_bytes_max: Final = 8190
-"""Of the arguments of one field that are in the address of its route: the node reads them on its event loop."""
+"""The size of one field's path and query arguments. The node parses them on its event loop."""
 asked_bytes_max: Final = 24 * 1024 * 1024
-"""Of the arguments of all fields of one level."""
+"""The total size of the arguments of all fields at one depth."""
 reads_max: Final = 2 * cost_max
-"""Lists without `first` may be longer than their cost says."""
+"""The number of reads. A list without `first` may be longer than its cost assumed."""
 read_bytes_max: Final = 64 * 1024 * 1024
 values_max: Final = 1_000_000
 answer_bytes_max: Final = 32 * 1024 * 1024
 errors_max: Final = 100
-"""Of one answer; the last one says how many more there were."""
+"""The number of errors in one response. A final entry says how many more there were."""
 
-# Of the process.
+# Limits on the resolver process.
 memory_bytes_max: Final = 1024**3

@@ -1,5 +1,8 @@
-"""Between a node and its GraphQL process. A job is a conversation: `Job`, any number of `Ask` and `Replies`, and then
-`Done` or `Subscribed`. Jobs interleave, and are told apart by their numbers."""
+"""The messages between a node and its GraphQL resolver process.
+
+A job starts with `GraphqlJob`, continues with any number of `OperationBatch` and `OperationReplies` pairs, and ends
+with `JobDone` or `SubscriptionSpec`. Jobs interleave, and are identified by number.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ import msgspec
 from msgspec import Struct
 
 CURSOR_OPERATION: Final = "getChangesCursor"
-"""The one operation that the process may ask for beside those of the HTTP API."""
+"""The only operation outside the HTTP API that the resolver may request."""
 
 Stream = Literal["changes", "events", "logs"]
 
@@ -21,8 +24,10 @@ class LoadOpenApi(Struct, frozen=True, array_like=True, tag=1):
 
 
 class ChangeBatch(Struct, frozen=True, array_like=True):
-    """What one message of `changes` is made of. `looks`: those of `queues` and `members` that are to be read; `seen`:
-    `Done.seen` of the message before."""
+    """The input for one message of the `changes` subscription.
+
+    `looks` says which of `queues` and `members` to read. `seen` is `JobDone.seen` of the previous message.
+    """
 
     cursor: str
     missed: bool = False
@@ -36,8 +41,11 @@ class ChangeBatch(Struct, frozen=True, array_like=True):
 
 
 class GraphqlJob(Struct, frozen=True, array_like=True, kw_only=True, tag=2):
-    """One document. `variables` is JSON. `check` runs nothing; `read` refuses mutations. A subscription is answered by
-    `Subscribed`, unless it comes with `news`, or with `items`, the JSON of events or of lines."""
+    """A request to run one GraphQL document. `variables` is JSON.
+
+    The mode `check` only validates, and `read` rejects mutations. A subscription returns `SubscriptionSpec`, unless the
+    job has `news`, or has events or log lines as JSON in `items`.
+    """
 
     job: int = 0
     text: str
@@ -50,9 +58,13 @@ class GraphqlJob(Struct, frozen=True, array_like=True, kw_only=True, tag=2):
 
 
 class OperationRequest(Struct, frozen=True, array_like=True, gc=False):
-    """An operation of the HTTP API. `path`: the values of its variable parts, in their order. `mutation`: its place
-    among those of the document; -1: it only reads. `has_key`: its body has an idempotency key of its own.
-    `wants_masks`: no marked value of the answer is shown, so none is to be opened."""
+    """A request for an operation of the HTTP API.
+
+    - `path`: the values of the path parameters, in order.
+    - `mutation`: its index among the document's mutations, or -1 for a read.
+    - `has_key`: the body has its own idempotency key.
+    - `wants_masks`: the query shows no classified value of the response, so none should be decrypted.
+    """
 
     operation: str
     path: tuple[str, ...] = ()
@@ -65,7 +77,7 @@ class OperationRequest(Struct, frozen=True, array_like=True, gc=False):
 
 
 class OperationReply(Struct, frozen=True, array_like=True, gc=False):
-    """`is_held`: the call waits until others have agreed, and the body says where."""
+    """An operation's response. If `awaits_approval` is true, the body identifies the pending change request."""
 
     status: int
     body: bytes
@@ -73,7 +85,7 @@ class OperationReply(Struct, frozen=True, array_like=True, gc=False):
 
 
 class OperationBatch(Struct, frozen=True, array_like=True, tag=3):
-    """One level of a query. What is not answered within `timeout_s` is answered with a problem."""
+    """The requests for one level of a query. Any that takes longer than `timeout_s` gets a problem response."""
 
     job: int
     requests: list[OperationRequest]
@@ -81,24 +93,27 @@ class OperationBatch(Struct, frozen=True, array_like=True, tag=3):
 
 
 class OperationReplies(Struct, frozen=True, array_like=True, tag=4):
-    """In the order of the requests."""
+    """The replies to an `OperationBatch`, in the order of its requests."""
 
     job: int
     replies: list[OperationReply]
 
 
 class CancelGraphqlJob(Struct, frozen=True, array_like=True, tag=5):
-    """Nobody waits for it any more."""
+    """Cancels a job whose result is no longer needed."""
 
     job: int
 
 
 class ResolverReady(Struct, frozen=True, array_like=True, tag=6):
-    """The schema is made."""
+    """Tells the node that the schema has been built."""
 
 
 class GraphqlResult(Struct, frozen=True, array_like=True):
-    """Parts of an answer, as JSON; each may be empty. Without `data` nothing has run, and `refusal` is the code."""
+    """The parts of a GraphQL response, as JSON.
+
+    Each part may be empty. If `data` is empty, nothing ran, and `refusal` is the error code.
+    """
 
     data: bytes = b""
     errors: bytes = b""
@@ -107,9 +122,13 @@ class GraphqlResult(Struct, frozen=True, array_like=True):
 
 
 class JobDone(Struct, frozen=True, array_like=True, tag=7):
-    """One result, or one for each item. Of `news`: `seen` stands for what was looked at, and is empty for what the
-    caller may not see; `has_news` is false when there is nothing in the message but its cursor, and `is_partial` true
-    when things could not be read. `fault`: where our own code has failed, for the log."""
+    """The end of a job, with one result, or one for each item.
+
+    `fault` is the location of an internal error, for the log. The other fields apply to jobs with `news`:
+    - `seen`: a digest of each polled field, which is empty if the caller may not read the field.
+    - `has_news`: false if the message contains only its cursor.
+    - `is_partial`: true if some objects could not be read.
+    """
 
     job: int
     results: list[GraphqlResult]
@@ -120,8 +139,12 @@ class JobDone(Struct, frozen=True, array_like=True, tag=7):
 
 
 class SubscriptionSpec(Struct, frozen=True, array_like=True, tag=8):
-    """What a subscription follows. `key` is the same for all that differ in `after` at most. Of `changes`: `selected`
-    has the names of its fields, and `status` where the answer depends on what runs; `things_max` fit into a message."""
+    """Describes the stream that a subscription follows.
+
+    Subscriptions that differ only in `after` have the same `key`. For `changes`, `selected` holds the selected field
+    names, plus `status` if the response depends on running attempts. `things_max` is the number of objects that fit in
+    one message.
+    """
 
     job: int
     stream: Stream

@@ -1,11 +1,11 @@
-"""What is called otherwise than in the OpenAPI document, and what has no field. All else goes by rule:
+"""The rules that map OpenAPI names to GraphQL names, their exceptions, and the operations that have no field.
 
     getExecution, listExecutions   Query.execution, Query.executions
     startExecution                 Mutation.startExecution
     steps_done                     stepsDone
     executions:read                EXECUTIONS_READ
 
-A name in the schema is a promise: what the rules give for something new is looked at before it is released.
+Schema names are a public contract, so review each newly generated name before it is released.
 """
 
 from __future__ import annotations
@@ -67,16 +67,16 @@ EXCLUDED_OPERATIONS: Final[dict[str, str]] = {
 """Operations without a field, and why."""
 
 STREAMS: Final = {"followChanges": "changes", "followExecution": "events", "followLogs": "logs"}
-"""Operations whose field is one of `Subscription` (live.py)."""
+"""Operations that map to a field of `Subscription` (see `subscriptions.py`)."""
 
 READ_ONLY_POSTS: Final = frozenset(
     {"planRules", "planReach", "tryMigration", "findPerson", "listPersonReads", "searchPerson", "checkData"}
     | {"findSecrets", "planSuggestions"}
 )
-"""Queries, though they are posted and need a permission to change something."""
+"""Operations that are queries, although they use POST and need a write permission."""
 
 ONE_PAGE: Final = frozenset({"listBackfills"})
-"""Lists, though their answers have a `cursor`: it is always null."""
+"""Operations that map to plain lists, because the `cursor` of their response is always null."""
 
 FIELDS: Final = {
     "getHealthz": "health",
@@ -100,11 +100,11 @@ FIELDS: Final = {
     "revokeToken": "revokeJoinToken",
     "askWhatIf": "whatIf",
 }
-"""By operation."""
+"""Field name overrides, keyed by operation."""
 
 TYPES: Final = {
-    "Value": "KeptValue",  # the scalar has that name
-    "Connection": "ConnectionDetails",  # Relay takes whatever ends so for a list
+    "Value": "KeptValue",  # a scalar already has that name
+    "Connection": "ConnectionDetails",  # Relay treats types named *Connection as lists
     "ExecutionSummary": "Execution",
     "Token": "JoinToken",
     "NewToken": "NewJoinToken",
@@ -177,23 +177,23 @@ TYPES: Final = {
     "UpdateFromTemplateChoice": "ConflictChoice",
     "SuggestionsKind": "SuggestionKindRecord",
 }
-"""By the schema, or by the name that its place gives it."""
+"""Type name overrides, keyed by the schema's name or by the name generated from its position."""
 
 PROPERTIES: Final = {
     ("Execution", "parent"): "parentId",
     ("Execution", "origin"): "originId",
     ("Workflow", "workflow"): "definition",
-    ("Moment", "id"): "executionId",  # caches would take all moments of an execution for one
+    # Client caches would merge all past states of an execution if they shared an `id`.
+    ("Moment", "id"): "executionId",
     ("OriginLine", "execution"): "executionId",
     ("ForkForecast", "origin"): "originId",
-    **{
-        (name, "id"): "workflowId" for name in ("SuggestionInFull", "SuggestionsPlan", "WhatIf")
-    },  # as of a moment
+    # for the same reason
+    **{(name, "id"): "workflowId" for name in ("SuggestionInFull", "SuggestionsPlan", "WhatIf")},
 }
-"""By schema and property."""
+"""Field name overrides, keyed by schema and property."""
 
 ARGUMENTS: Final = {("putValue", "key"): "idempotencyKey"}
-"""Properties of a body that are called as a part of the path is."""
+"""Argument names for body properties that clash with a path parameter."""
 
 ENUMS: Final = {
     ("Execution", "status"): "ExecutionStatus",
@@ -213,17 +213,17 @@ ENUMS: Final = {
     ("TemplateChange", "of"): "TemplateChangePart",
     ("SuggestionPromise", "measure"): "PromisedMeasure",
 }
-"""Those that stand in several places are called after one."""
+"""Names for enums that occur in several places, keyed by one of those places."""
 
 SCHEMAS: Final[dict[tuple[str, str], dict[str, Any]]] = {
-    ("Problem", "code"): {"type": "string"},  # each release has more
-    ("Question", "form"): {"type": "array", "items": {"type": "object"}},  # as the workflow has written them
-    ("LettersBody", "workflow"): {"type": "string"},  # the id of one
-    ("proveAuditRecord", "number"): {"type": "integer"},  # in an address everything is a text
+    ("Problem", "code"): {"type": "string"},  # each release adds codes
+    ("Question", "form"): {"type": "array", "items": {"type": "object"}},  # as defined in the workflow
+    ("LettersBody", "workflow"): {"type": "string"},  # a workflow id
+    ("proveAuditRecord", "number"): {"type": "integer"},  # path parameters are declared as strings
     **{(name, "number"): {"type": "integer"} for name in ("getSuggestion", "declineSuggestion")},
     ("getQuestion", "path"): {"type": "array", "items": {"type": "integer"}},
 }
-"""Properties and parameters that are taken for something else than the document says."""
+"""Schema overrides for properties and parameters."""
 
 EXCLUDED_PARAMETERS: Final = {
     "consistency": "a stale read would break the promise of `changesCursor`; a header says `strong` for all fields",
@@ -232,30 +232,30 @@ EXCLUDED_PARAMETERS: Final = {
 """Parameters without an argument, and why."""
 
 INT32_NAMES: Final = re.compile(r"(.*_)?version|attempt|priority|steps_(total|done)|status|line|column|path")
-"""Whole numbers that are an `Int`, beside those with a maximum."""
+"""The names of integers that map to `Int`, in addition to those that declare a maximum."""
 
 
 def field_name(operation: str, *, is_query: bool) -> str:
-    """Of an operation."""
+    """Return the name of an operation's GraphQL field."""
     name = re.sub("^(get|list)(?=[A-Z])", "", operation) if is_query else operation
     return FIELDS.get(operation) or name[0].lower() + name[1:]
 
 
 def camel(name: str) -> str:
-    """`steps_done` as `stepsDone`."""
+    """Convert `steps_done` to `stepsDone`."""
     return re.sub(r"[_-](\w)", lambda found: found[1].upper(), name)
 
 
 def pascal(name: str) -> str:
-    """`steps_done` as `StepsDone`."""
+    """Convert `steps_done` to `StepsDone`."""
     return name[0].upper() + camel(name[1:])
 
 
 def singular(name: str) -> str:
-    """Of an item, by the name of its list."""
+    """Derive the name of an item from the name of its list."""
     return re.sub("(?<!s)s$", "", re.sub("ies$", "y", name))
 
 
 def constant(value: str) -> str:
-    """Of an enum."""
+    """Return the GraphQL name of an enum value."""
     return re.sub(r"\W", "_", value).upper()

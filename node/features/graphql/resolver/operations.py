@@ -1,5 +1,7 @@
-"""A field for an operation of the HTTP API: the parts of its path, its parameters and the properties of its body are
-the arguments, and its answer is the value."""
+"""Maps an HTTP API operation to a GraphQL field.
+
+Path parameters, query parameters and body properties become arguments, and the response becomes the field's value.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +33,10 @@ BODY_PREFIX: Final = "body."
 
 
 class ApiOperation:
-    """One of the document. Values of its arguments are by the names of the HTTP API; those of the body behind
-    `body.`."""
+    """An operation of the OpenAPI document.
+
+    Argument values are keyed by their HTTP API names, with the prefix `body.` for body properties.
+    """
 
     def __init__(self, method: str, path: str, entry: Json, types: GraphqlTypeRegistry) -> None:
         self.name: str = entry["operationId"]
@@ -56,7 +60,7 @@ class ApiOperation:
                 self._body = {**self._body, "properties": self._body["properties"] | others}
 
     def field(self, without: Collection[str] = ()) -> GraphQLField:
-        """With the whole answer as its value; where that is nothing but a list, with the list."""
+        """Return a field whose value is the whole response, or just the list if the response only wraps a list."""
         kind, unwrap = self._output_type()
 
         def read(_: Any, context: ResolverContext) -> ResolverGenerator[Any]:
@@ -67,7 +71,7 @@ class ApiOperation:
     def field_of(
         self, kind: Any, resolver: FieldResolver, arguments: dict[str, GraphQLArgument], about: str = ""
     ) -> GraphQLField:
-        """Described as the operation is."""
+        """Return a field with the operation's description and deprecation."""
         others = [*self._parameters, *(self._body or {}).get("properties", ())]
         texts = [about or f"{self._entry['summary']}.", (self._body or {}).get("description", "")]
         about = " ".join(filter(None, [adapt_description(text, others) for text in texts]))
@@ -76,7 +80,7 @@ class ApiOperation:
         return field_of(kind, resolver, about, arguments, deprecation)
 
     def arguments(self, without: Collection[str] = ()) -> dict[str, GraphQLArgument]:
-        """Raises ValueError where two have one name."""
+        """Return the field's arguments. Raises `ValueError` if two have the same name."""
         found: dict[str, GraphQLArgument] = {}
         for name, argument in self._arguments({*without, *names.EXCLUDED_PARAMETERS}):
             if found.setdefault(name, argument) is not argument:
@@ -106,7 +110,7 @@ class ApiOperation:
                 yield names.ARGUMENTS.get((self.name, prop)) or names.camel(prop), argument
 
     def request(self, given: Json, *, wants_masks: bool = False) -> OperationRequest:
-        """Raises Failure."""
+        """Build the request from argument values. Raises `GraphqlFailure`."""
         path = tuple([str(given[name]) for name in self._path])
         query = [
             (name, _to_query_value(value))
@@ -136,7 +140,7 @@ class ApiOperation:
         return msgspec.structs.replace(base_request, body=msgspec.json.encode(body), has_key=has_key)
 
     def schema(self) -> Json | None:
-        """Of its answer; None: it has none. What is no JSON is a text."""
+        """Return the response schema, or None if there is no body. A response that is not JSON is a string."""
         schemas: list[Json] = []
         for status, response in self._entry["responses"].items():
             for kind, content in response.get("content", {}).items() if status.startswith("2") else ():
@@ -163,7 +167,7 @@ class ApiOperation:
 
 
 def operations_of(document: Json, types: GraphqlTypeRegistry) -> dict[str, ApiOperation]:
-    """Those that have a field of `Query` or `Mutation`."""
+    """Return the operations that map to a field of `Query` or `Mutation`."""
     return {
         entry["operationId"]: ApiOperation(method, path, entry, types)
         for path, methods in document["paths"].items()
@@ -177,6 +181,6 @@ def _to_query_value(value: Any) -> str:
         return "1" if value else "0"
     if type(value) is list:
         return ",".join(map(str, value))
-    if type(value) is float:  # routes take no exponent
+    if type(value) is float:  # routes do not accept exponent notation
         return f"{value:.9f}".rstrip("0").rstrip(".")
     return value if type(value) is str else msgspec.json.encode(value).decode()

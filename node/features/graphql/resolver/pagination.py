@@ -1,8 +1,10 @@
-"""Lists as the connections of Relay, forward only.
+"""Exposes paginated lists as forward-only Relay connections.
 
-A page of the HTTP API may be short or empty and still go on; clients of GraphQL would stop there, so pages are read
-until there are `first` items or the time is half over. The cursor of an edge is that of the HTTP API which goes on
-behind its item. Where an item does not tell that, it is the cursor of its page and how many of it to pass over.
+A page of the HTTP API may be short or empty although more items follow. GraphQL clients would stop there, so pages are
+read until there are `first` items or half of the time limit has passed.
+
+An edge's cursor wraps the HTTP API cursor that continues after its item. If that cannot be derived from the item, it
+holds the page's cursor and the number of items to skip.
 """
 
 from __future__ import annotations
@@ -39,13 +41,16 @@ from node.features.graphql.resolver.types import GraphqlTypeRegistry
 
 DEFAULT_FIRST: Final = 50
 REQUEST_PAGE_SIZE: Final = 50
-"""Items of one request: the node writes them within one turn of its loop."""
+"""The number of items per request, which the node serializes in one turn of its event loop."""
 
 
 @dataclass(frozen=True, slots=True)
 class PaginationSpec:
-    """How an operation pages: `items` and `next` are properties of its answer, `after` is a parameter. `behind` gives
-    what that is to be behind an item."""
+    """Describes how an operation paginates.
+
+    `items` and `next` name response properties, and `after` names a parameter. `cursor_after` returns the value of that
+    parameter that continues after an item.
+    """
 
     items: str
     cursor_after: Callable[[Json], Any] = lambda item: None
@@ -67,9 +72,7 @@ PAGED: Final = {
     "listSchedules": PaginationSpec("items", _by("name")),
     "listCalendars": PaginationSpec("items", _by("name")),
     "getScheduleLog": PaginationSpec("items"),
-    "listConnections": PaginationSpec(
-        "items", lambda item: item["name"] + " "
-    ),  # it names the first one to come
+    "listConnections": PaginationSpec("items", lambda item: item["name"] + " "),  # this cursor is inclusive
     "listPackages": PaginationSpec("packages", next="next_cursor"),
     "listAudit": PaginationSpec("records", _by("number")),
     "listReview": PaginationSpec("entries", _by("id")),
@@ -86,13 +89,13 @@ PAGED: Final = {
 
 
 def size_argument(default: int | None, name: str = "first") -> dict[str, GraphQLArgument]:
-    """The argument that says how long a list is at most."""
+    """Return the argument that limits the length of a list."""
     value = None if default is None else GraphQLDefaultInput(default)
     return {name: GraphQLArgument(GraphQLInt, default=value, description="So many at most.")}
 
 
 class RelayConnections:
-    """Owner of the types of connections: one for each kind of item."""
+    """Creates connection fields, with one connection type for each item type."""
 
     def __init__(self, types: GraphqlTypeRegistry) -> None:
         self._types = types
@@ -125,7 +128,11 @@ class RelayConnections:
         about: str = "",
         default: int = DEFAULT_FIRST,
     ) -> GraphQLField:
-        """`of_parent`: the parameters that the object above gives, which are `without`; None: it has no such items."""
+        """Return the connection field for a paginated operation.
+
+        `of_parent` derives parameters from the parent object, or returns None if the parent has no such items. List
+        those parameters in `without`.
+        """
         paged = PAGED[operation.name]
         response_schema, schema_name = self._types.resolved(operation.schema() or {})
         item = item or self._types.output(response_schema["properties"][paged.items]["items"], schema_name)
@@ -178,7 +185,7 @@ class RelayConnections:
 
 
 PagePosition = tuple[str, int]
-"""A cursor of the HTTP API, "" at the beginning; and how many items behind it are passed over."""
+"""An HTTP API cursor ("" for the start), and the number of items to skip after it."""
 Edge = tuple[Json, str, int]
 
 
@@ -225,7 +232,7 @@ def _encode_cursor(cursor: str, skip: int) -> str:
 
 
 def _decode_cursor(text: str | None) -> PagePosition:
-    """Raises Failure."""
+    """Decode a connection cursor. Raises `GraphqlFailure` if it is invalid."""
     if not text:
         return "", 0
     try:

@@ -1,5 +1,8 @@
-"""From the text of a document to what is to be done: read and validated by graphql-core, then written out as a tree
-without fragments, within the limits. Nothing has run when a document is refused."""
+"""Turns a GraphQL document into a plan.
+
+graphql-core parses and validates the document. Its fragments are then expanded into a tree, and the limits are checked.
+A document is rejected before any of it runs.
+"""
 
 from __future__ import annotations
 
@@ -50,8 +53,8 @@ from node.features.graphql.resolver.failures import (
 )
 from node.features.graphql.resolver.fields import FieldResolver, SelectedField, TypeSelection
 
-_CACHED_DOCUMENTS_MAX: Final = 256  # read and validated; up to half a megabyte each
-_CACHED_TREES_MAX: Final = 4  # of one document
+_CACHED_DOCUMENTS_MAX: Final = 256  # up to half a megabyte each
+_CACHED_TREES_MAX: Final = 4  # per document
 _ERRORS_MAX: Final = 20
 _PLAIN: Final[dict[str, type]] = {
     **dict.fromkeys(("String", "ID", "DateTime", "Date"), str),
@@ -59,7 +62,8 @@ _PLAIN: Final[dict[str, type]] = {
     "Float": float,
     "Boolean": bool,
 }
-_BRACKETS_MAX: Final = 64  # in each other, those of values too: the parser calls itself for each
+# The nesting limit for brackets, including those in values, because the parser is recursive.
+_BRACKETS_MAX: Final = 64
 _NESTING: Final = {
     TokenKind.BRACE_L: 1,
     TokenKind.BRACKET_L: 1,
@@ -72,18 +76,18 @@ _SMALLER_QUERY_ADVICE: Final = "Ask for less at once: in several queries, or wit
 
 @dataclass(slots=True)
 class GraphqlPlan:
-    """One operation with its variables. `arguments` are by the `id` of each `Selected` that has any."""
+    """One operation with its variables applied. `arguments` is keyed by the `id()` of each field that has any."""
 
     kind: OperationType
     root: TypeSelection
     arguments: dict[int, Json]
     cost: int = 0
     wait_s: float = 0.0
-    """The longest that it asks to wait."""
+    """The longest wait that any field requests."""
 
 
 class ParsedDocument:
-    """One that is valid. Any thread may ask it."""
+    """A validated GraphQL document. It is thread-safe."""
 
     def __init__(self, schema: GraphQLSchema, tree: DocumentNode) -> None:
         self._schema = schema
@@ -97,7 +101,7 @@ class ParsedDocument:
         self._trees: dict[tuple[Any, ...], TypeSelection] = {}
 
     def plan(self, operation: OperationDefinitionNode, given: Json) -> GraphqlPlan:
-        """Raises Refused."""
+        """Return the plan for an operation and its variables. Raises `DocumentRejectedError`."""
         variables = get_variable_values(
             self._schema, operation.variable_definitions or (), given, _ERRORS_MAX
         )
@@ -120,7 +124,10 @@ class ParsedDocument:
         return plan
 
     def check_variables(self, operation: OperationDefinitionNode, given: Json) -> None:
-        """A short document could make gigabytes of one big variable. Raises Refused."""
+        """Raise `DocumentRejectedError` if the variables are too large, counting every use.
+
+        Otherwise a short document could expand one large variable to gigabytes.
+        """
         uses = _VariableUseCounter()
         visit(separate_operations(self._ast)[operation.name.value if operation.name else ""], uses)
         size = sum(
@@ -134,13 +141,13 @@ class ParsedDocument:
             )
 
     def check(self) -> None:
-        """The limits that do not depend on variables. Raises Refused."""
+        """Check the limits that do not depend on variables. Raises `DocumentRejectedError`."""
         for operation in self._operations:
             names = [each.variable.name.value for each in operation.variable_definitions or ()]
             self._expand(operation, VariableValues({}, dict.fromkeys(names, False)))
 
     def operation(self, name: str | None) -> OperationDefinitionNode:
-        """That which is meant. Raises Refused."""
+        """Return the named operation, or the only one if there is no name. Raises `DocumentRejectedError`."""
         named = {each.name.value: each for each in self._operations if each.name is not None}
         if name in named:
             return named[name]
@@ -153,7 +160,9 @@ class ParsedDocument:
         raise reject_document(GraphqlFailure("document_invalid", f"the document {problem}", advice))
 
     def _tree(self, operation: OperationDefinitionNode, variables: VariableValues) -> TypeSelection:
-        """It depends on no variables but those of @skip and @include."""
+        """Return the operation's cached selection tree, which depends only on the variables of `@skip` and
+        `@include`.
+        """
         flags = [
             (name, value) for name, value in variables.coerced.items() if value is None or type(value) is bool
         ]
@@ -169,25 +178,25 @@ class ParsedDocument:
 
 
 class _VariableUseCounter(Visitor):
-    """How often each variable is used."""
+    """Counts the uses of each variable."""
 
     def __init__(self) -> None:
         super().__init__()
         self.counts: Counter[str] = Counter()
 
     def enter_variable(self, node: VariableNode, key: object, *_: object) -> None:
-        self.counts[node.name.value] += key != "variable"  # there it is declared
+        self.counts[node.name.value] += key != "variable"  # skip the declaration
 
 
 class DocumentCache:
-    """Those that were read last. Any thread may ask."""
+    """A thread-safe LRU cache of validated documents."""
 
     def __init__(self, schema: GraphQLSchema) -> None:
         self.schema = schema
         self.read = lru_cache(_CACHED_DOCUMENTS_MAX)(self._read)
 
     def _read(self, text: str) -> ParsedDocument:
-        """Raises Refused."""
+        """Parse and validate a document. Raises `DocumentRejectedError`."""
         if (size := len(text.encode())) > limits.document_bytes_max:
             advice = "Send values as variables, and only the operation that is to run."
             found = f"the document has {size} bytes"
@@ -200,7 +209,7 @@ class DocumentCache:
             errors = validate(self.schema, tree, max_errors=_ERRORS_MAX)
         except GraphQLSyntaxError as error:
             raise invalid_document(error) from None
-        if [each.message for each in errors] == ["Validation aborted."]:  # all that graphql-core says of it
+        if [each.message for each in errors] == ["Validation aborted."]:  # graphql-core gives no more detail
             found = "its fragments are over 100 levels deep, or it selects one field hundreds of times"
             raise reject_document(
                 GraphqlFailure(
@@ -213,7 +222,7 @@ class DocumentCache:
 
 
 def _check_tokens(text: str) -> None:
-    """Raises Refused, GraphQLSyntaxError."""
+    """Check the token count and the nesting depth. Raises `DocumentRejectedError` or `GraphQLSyntaxError`."""
     lexer, count, depth, deepest = Lexer(Source(text)), 0, 0, 0
     while (kind := lexer.advance().kind) is not TokenKind.EOF:
         count += 1
@@ -231,7 +240,7 @@ def _check_tokens(text: str) -> None:
 
 
 class _FragmentExpander:
-    """One operation, while its fragments are written out."""
+    """Expands the fragments of one operation, and counts its fields, aliases and depth."""
 
     def __init__(
         self,
@@ -246,7 +255,7 @@ class _FragmentExpander:
         self._fields = self._aliases = self._depth = 0
 
     def root(self) -> TypeSelection:
-        """Raises Refused, GraphQLError."""
+        """Return the root selection. Raises `DocumentRejectedError` or `GraphQLError`."""
         kind = self._schema.get_root_type(self._operation.operation)
         assert kind is not None, "the schema has all three"
         root = self._expand_selection(kind, collect_fields(*self._context, kind, self._operation)[0], 1)
@@ -299,7 +308,7 @@ class _FragmentExpander:
         selected = SelectedField(key, name, definition, [each.node for each in details], resolver, {})
         named: Any = get_named_type(definition.type)
         if is_composite_type(named):
-            # Tools ask for `ofType` nine levels deep, and it never gives more than one.
+            # `ofType` does not count as depth: tools nest it nine levels deep, and it returns at most one object.
             below = depth if name == "ofType" else depth + 1
             kinds: Any = self._schema.get_possible_types(named) if is_abstract_type(named) else [named]
             for kind in kinds:
@@ -314,14 +323,14 @@ class _FragmentExpander:
         return selected
 
     def _introspection_resolver(self, parent: GraphQLObjectType, definition: GraphQLField) -> FieldResolver:
-        """By graphql-core's own resolvers."""
+        """Return a resolver that delegates an introspection field to graphql-core."""
         info, resolve = SimpleNamespace(schema=self._schema, parent_type=parent), definition.resolve
         assert resolve is not None, "all other fields have their `How`"
         return FieldResolver(get=lambda found, arguments: resolve(found, info, **arguments), size=lambda _: 0)
 
 
 def _bind_arguments(plan: GraphqlPlan, selection: TypeSelection, variables: VariableValues) -> None:
-    """Raises GraphQLError."""
+    """Store the argument values of all selected fields in the plan. Raises `GraphQLError`."""
     for selected in selection.fields:
         if selected.definition.args:
             given = get_argument_values(selected.definition, selected.nodes[0], variables)
@@ -340,7 +349,7 @@ def _bind_arguments(plan: GraphqlPlan, selection: TypeSelection, variables: Vari
 
 
 def cost_of(plan: GraphqlPlan, selection: TypeSelection) -> int:
-    """Of one object: how many objects its fields may bring. What is a part of it costs nothing by itself."""
+    """Return the cost of a selection on one object: the number of objects that it may fetch. Embedded data is free."""
     cost = 0
     for selected in selection.fields:
         resolver, given = selected.resolver, plan.arguments.get(id(selected), {})

@@ -1,10 +1,11 @@
-"""The process: one thread reads the node's messages, and each piece of a job between two of them runs in a thread of
-its own. So one that computes without end holds up no other, and is stopped by an exception that is raised in its
-thread.
+"""The entry point of the GraphQL resolver process.
 
-    python -m node.graphql.process NODE_PID SOCKET
+    python -m node.features.graphql.resolver.process NODE_PID SOCKET
 
-It ends when the node closes the socket, and when its memory is full: the node starts another one.
+One thread reads the node's messages. Each slice of a job, from one message to the next, runs in its own thread. A
+runaway job therefore blocks no other, and is stopped by raising an exception in its thread.
+
+The process exits when the node closes the socket, or when it runs out of memory. The node then starts another.
 """
 
 from __future__ import annotations
@@ -50,18 +51,18 @@ from node.framing import HEAD_BYTES, encode_frame
 from thaiyyal.host.limits import confine, keep_memory_private
 
 threads_max: Final = 96
-"""More than one caller has jobs at once (node/features/graphql/background.py)."""
+"""The size of the thread pool. It exceeds `jobs_of_caller_max` in node/features/graphql/background.py."""
 _STACK_BYTES: Final = 2 * 1024 * 1024
 _FINAL_SLICE_S: Final = 1.0
-"""For what has come when the time is over: the rest of the answer stands."""
+"""The time allowed for processing replies after the deadline, so that a partial response is still returned."""
 _WATCH_S: Final = 0.2
-_NICE: Final = 5  # the node and its steps go first
+_NICE: Final = 5  # the node and its steps have priority
 
 _decode: Final = msgspec.msgpack.Decoder(ToProcess).decode
 
 
 class _DeadlineExceeded(BaseException):
-    """Its time is over."""
+    """Raised in a job's thread when its time limit has passed."""
 
 
 @dataclass(slots=True)
@@ -72,7 +73,7 @@ class _RunningJob:
 
 
 class ResolverServer:
-    """Owner of the jobs of one socket."""
+    """Runs the jobs that arrive on one socket."""
 
     def __init__(self, link: socket.socket, start_job: Callable[[GraphqlJob], JobGenerator]) -> None:
         self._connection = link
@@ -82,11 +83,11 @@ class ResolverServer:
         self._write_lock = threading.Lock()
         self._watchdog_lock = threading.Lock()
         self._thread_deadlines: dict[int, float] = {}
-        """Until when each thread may."""
+        """The deadline of each thread that is running a job."""
         self._has_ended = threading.Event()
 
     def serve(self, messages: IO[bytes]) -> None:
-        """Until the node has closed its end."""
+        """Handle messages until the node closes the socket."""
         threading.Thread(target=self._watchdog, name="watch", daemon=True).start()
         self._send(ResolverReady())
         while (message := receive(messages)) is not None:
@@ -105,14 +106,14 @@ class ResolverServer:
         self._has_ended.set()
 
     def _run_slice(self, running: _RunningJob, replies: list[OperationReply] | None) -> None:
-        """*(thread)* One piece of a job."""
+        """*(thread)* Run a job until it produces its next message, and send that."""
         try:
             message = self._resume_with_deadline(running, replies)
             if isinstance(message, OperationBatch):
                 running.deadline = 0.0 if message.timeout_s is None else time.monotonic() + message.timeout_s
             else:
                 self._jobs.pop(running.job.job, None)
-            with contextlib.suppress(OSError):  # the node has gone
+            with contextlib.suppress(OSError):  # the node has disconnected
                 self._send(message)
         except MemoryError:
             os._exit(1)
@@ -139,7 +140,8 @@ class ResolverServer:
             )
         except MemoryError:
             raise
-        except Exception as error:  # the edge of a job; the error's text may have a user's value
+        except Exception as error:
+            # Last-resort handler. The error's message is not logged, because it may contain user data.
             trace = "".join(traceback.format_tb(error.__traceback__))
             text = "the node met an unexpected error and logged it under this request id"
             advice = "Repeat it; if it stays, report the request id and the node's log."
@@ -147,7 +149,7 @@ class ResolverServer:
             return msgspec.structs.replace(done, fault=f"{trace}{type(error).__name__}")
 
     def _watchdog(self) -> None:
-        """*(thread)*"""
+        """*(thread)* Interrupt the threads that have passed their deadline."""
         while not self._has_ended.wait(_WATCH_S):
             with self._watchdog_lock:
                 for thread, until in list(self._thread_deadlines.items()):
@@ -162,12 +164,12 @@ class ResolverServer:
 
 
 def _raise_in(thread: int, kind: type[BaseException] | None) -> None:
-    """At its next instruction of Python; None takes back what has not been raised yet."""
+    """Raise `kind` in a thread at its next Python instruction. None cancels a pending exception."""
     ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), kind and ctypes.py_object(kind))
 
 
 def receive(messages: IO[bytes]) -> ToProcess | None:
-    """Blocks. None: the node has closed its end."""
+    """Block until the next message arrives. Return None if the node has closed the socket."""
     try:
         head = messages.read(HEAD_BYTES)
         data = messages.read(size := int.from_bytes(head, "big"))
@@ -177,7 +179,7 @@ def receive(messages: IO[bytes]) -> ToProcess | None:
 
 
 def main() -> None:
-    """See above."""
+    """Apply resource limits, build the schema, and serve jobs."""
     confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=limits.memory_bytes_max, open_files_max=64)
     keep_memory_private()
     os.nice(_NICE)
@@ -193,7 +195,7 @@ def main() -> None:
         gc.set_threshold(50_000, 20, 50)
         with contextlib.suppress(MemoryError):
             ResolverServer(connection, partial(run_job, documents, clock=time.monotonic)).serve(messages)
-    os._exit(0)  # threads that compute are not waited for
+    os._exit(0)  # do not wait for running threads
 
 
 if __name__ == "__main__":

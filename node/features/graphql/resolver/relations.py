@@ -1,6 +1,6 @@
-"""How objects lead to each other, and where one gets the properties that it came without.
+"""Defines the relations between GraphQL types, and how partial objects load their missing properties.
 
-A field that takes a read of its own is nullable: when that is forbidden or fails, the rest of the answer stands.
+A field that needs its own read is nullable, so the rest of the response survives if that read is forbidden or fails.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ RequestFactory = Callable[[str, TypeSelection], OperationRequest]
 
 
 class SchemaRelations:
-    """Adds to the types of one schema; `query` has the fields of `Query` that differ from their operations."""
+    """Adds relation fields to the types of one schema."""
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class SchemaRelations:
             "Workflow": self._workflow_request,
             "WorkflowVersion": self._workflow_request,
         }
-        """By type: the request for the one with this id, of which this is selected."""
+        """Maps a type name to a function that builds the request for one object, given its id and the selection."""
         for name in self.request_factories:
             types.interfaces[name] = [self._node]
         self._extend_executions()
@@ -92,7 +92,7 @@ class SchemaRelations:
         self._extend_other_types()
 
     def query(self) -> dict[str, GraphQLField]:
-        """By name."""
+        """Return the `Query` fields that differ from their HTTP operations, keyed by name."""
         workflow, execution = self._operations["getWorkflow"], self._operations["getExecution"]
 
         def read_execution(_: Any, context: ResolverContext) -> ResolverGenerator[Any]:
@@ -144,7 +144,7 @@ class SchemaRelations:
         }
 
     def _read_node(self, _: Any, context: ResolverContext) -> ResolverGenerator[Json | None]:
-        """A workflow may be called as an execution or a letter is: these come first."""
+        """Resolve `Query.node`. Executions and dead letters take precedence over a workflow with the same id."""
         id = context.arguments["id"]
         kinds = ["Execution"] if re.fullmatch("[0-9a-f]{26}", id) else []
         kinds += ["DeadLetter"] if re.fullmatch("dl-[0-9]{1,18}", id) else []
@@ -156,7 +156,8 @@ class SchemaRelations:
                     self.request_factories[kind](id, context.selected.selection_for(kind))
                 )
             except GraphqlFailure as failure:
-                if kind == kinds[0] or failure.status != 403:  # else hardly a workflow was meant
+                # a 403 from the fallback to workflows means "not found"
+                if kind == kinds[0] or failure.status != 403:
                     raise
                 return None
             if found is not None:
@@ -168,7 +169,10 @@ class SchemaRelations:
     def _execution_request(
         self, id: str, selection: TypeSelection, more: Json | None = None
     ) -> OperationRequest:
-        """Marked values are opened, and recorded as seen, only where one may be shown."""
+        """Return the request for an execution.
+
+        Classified values are decrypted, and the access is recorded, only if a selected field can show one.
+        """
         steps = [each.selection_for("Step") for each in selection.fields if each.resolver.prop == "steps"]
         shows = not selection.props.isdisjoint(_MAY_BE_CLASSIFIED) or any(
             "error" in each.props for each in steps
@@ -284,7 +288,7 @@ class SchemaRelations:
     def _read_lines(
         self, execution: str, context: ResolverContext, step: str | None, path: list[int] | None = None
     ) -> ResolverGenerator[list[Json]]:
-        """All steps of an execution share one read."""
+        """Return the last log lines. The `logs` fields of all steps of an execution share one read."""
         last = context.arguments["last"]
         given = {"id": execution} if path is not None else {"id": execution, "step": step, "limit": last or 1}
         lines = (yield from fetch_one(self._operations["getLogs"].request(given)))["lines"]
@@ -320,7 +324,7 @@ class SchemaRelations:
                 lambda found, selection: self._workflow_request(
                     f"{found['id']}@{found['version']}", selection
                 ),
-                lambda found, _: "workflow" not in found,  # a line of a list may have `packages` without it
+                lambda found, _: "workflow" not in found,  # a summary may have `packages` without it
             )
         self.workflow.description = "A registered workflow, at its live version; one without, at its newest."
         self._types.fields["Workflow"] |= {
@@ -353,7 +357,7 @@ class SchemaRelations:
             ),
         }
 
-    # ---- others -----------------------------------------------------------------------------------------------
+    # ---- other types ---------------------------------------------------------------------------------------
 
     def _dead_letter_request(self, id: str, selection: TypeSelection) -> OperationRequest:
         with_inputs = not selection.props.isdisjoint(("inputs", "item"))
@@ -399,7 +403,10 @@ class SchemaRelations:
         request: Callable[[Json, TypeSelection], OperationRequest],
         lacks: Callable[[Json, TypeSelection], bool] | None = None,
     ) -> None:
-        """Without `lacks`, one that has any of these properties has all that it can have."""
+        """Load `props` on demand, and make their fields nullable.
+
+        Without `lacks`, an object that has any of these properties is considered complete.
+        """
 
         def has_none(found: Json, selection: TypeSelection) -> bool:
             return props.isdisjoint(found)
@@ -412,7 +419,10 @@ class SchemaRelations:
     def _relation_field(
         self, kind: GraphQLObjectType, id_of: Callable[[Json], str | None], description: str, needs: str = ""
     ) -> GraphQLField:
-        """Null where there is none. `needs`: the property that `id_of` goes by, if an object may come without it."""
+        """Return a field that resolves to the related object, or to null if there is none.
+
+        `needs` names the property that `id_of` reads, if a partial object may lack it.
+        """
 
         def read(parent: Json, context: ResolverContext) -> ResolverGenerator[Any]:
             if (id := id_of(parent)) is None:
@@ -439,7 +449,7 @@ def _detail_request(
 
 
 def _workflow_of(found: Json) -> str | None:
-    """What was sent along has no version, and a draft has 0."""
+    """Return the registered workflow's id, or None for an inline workflow (no version) or a draft (version 0)."""
     return found["workflow_id"] if found["workflow_version"] else None
 
 

@@ -1,4 +1,4 @@
-"""What GraphQL has no type for."""
+"""The custom GraphQL scalars: `Long`, `Value`, `DateTime` and `Date`."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _parse_value_literal(node: ValueNode) -> Any:
     pending = [value]
     while pending:
         each = pending.pop()
-        if type(each) is float and not math.isfinite(each):  # JSON would have null for it
+        if type(each) is float and not math.isfinite(each):  # it would be encoded as null
             raise GraphQLError('a number is too big; in a variable, {"$float": "+Inf"} stands for infinity')
         pending += each.values() if type(each) is dict else each if type(each) is list else ()
     return value

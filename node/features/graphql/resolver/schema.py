@@ -1,4 +1,4 @@
-"""The schema of an OpenAPI document."""
+"""Builds the GraphQL schema from an OpenAPI document."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from node.features.graphql.resolver.types import GraphqlTypeRegistry
 
 
 def schema_of(document: Json) -> GraphQLSchema:
-    """Raises ValueError where two things would have one name."""
+    """Return the GraphQL schema. Raises `ValueError` on a name collision."""
     types = GraphqlTypeRegistry(document["components"]["schemas"])
     operations = operations_of(document, types)
     connections = RelayConnections(types)
@@ -43,6 +43,6 @@ def schema_of(document: Json) -> GraphQLSchema:
         subscriptions.subscription(types, operations, schema_relations),
         directives=[*specified_directives, *federation.directives()],
     )
-    # In the order of their names: a new type moves no other in the text.
+    # Sort by name, so that adding a type does not reorder the others in the SDL.
     schema.type_map = dict(sorted(schema.type_map.items()))
     return schema

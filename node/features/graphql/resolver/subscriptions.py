@@ -1,5 +1,8 @@
-"""The fields of `Subscription`. The node follows the streams; here each of their messages is resolved, of what the node
-has for it: `News`, an event, a line."""
+"""The fields of `Subscription`.
+
+The node follows the streams. This module resolves each message from the `ChangeBatch`, event or log line that the node
+provides.
+"""
 
 from __future__ import annotations
 
@@ -32,15 +35,15 @@ from node.features.graphql.resolver.scalars import LONG
 from node.features.graphql.resolver.types import GraphqlTypeRegistry
 
 CHANGE_LIST_SIZE: Final = 100
-"""What the cost takes a list of changed things for; a message has as many as fit into the limit."""
+"""The assumed length of a list of changed objects, for the cost. A message holds as many as the limit allows."""
 POLLED_FIELDS: Final = {"queues": "listQueues", "members": "listMembers"}
-"""What the log does not have."""
+"""The fields that are polled because the Raft log does not record them, with their operations."""
 
 _IDENTITY: Final = FieldResolver(get=lambda found, _: found)
 
 
 def cursor_field() -> GraphQLField:
-    """`Query.changesCursor`."""
+    """Return the field `Query.changesCursor`."""
 
     def read(_: Any, context: ResolverContext) -> ResolverGenerator[Any]:
         return (yield from fetch_one(OperationRequest(CURSOR_OPERATION)))["cursor"]
@@ -55,7 +58,7 @@ def cursor_field() -> GraphQLField:
 def subscription(
     types: GraphqlTypeRegistry, operations: Mapping[str, ApiOperation], relations: SchemaRelations
 ) -> GraphQLObjectType:
-    """The type."""
+    """Return the `Subscription` type."""
     execution = GraphQLArgument(GraphQLNonNull(GraphQLID))
     fields = {
         "changes": field_of(
@@ -135,7 +138,9 @@ def _changed_objects_field(
     relations: SchemaRelations, kind: GraphQLObjectType, prop: str, description: str
 ) -> GraphQLField:
     def read(batch: Json, context: ResolverContext) -> ResolverGenerator[list[Json]]:
-        """What has gone meanwhile is in a later message, if at all."""
+        """Fetch the changed objects. One that was deleted in the meantime is skipped, and a later message may report
+        it.
+        """
         selection = context.selected.selection_for(kind.name)
         responses = yield [relations.request_factories[kind.name](id, selection) for id in batch[prop]]
         failures = [each for each in responses if isinstance(each, GraphqlFailure)]

@@ -1,5 +1,8 @@
-"""Fields that the leader computes from a recording. Those of a query cost `COMPUTED_COST`, so that it has a few of
-them, and none in a list whose length it does not say; mutations run one after the other."""
+"""The time travel fields, which the leader computes from an execution's recording.
+
+Each query field costs `COMPUTED_COST`, so a query can have only a few, and none in a list of unspecified length.
+Mutations need no such cost, because they run sequentially.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ _EXCLUDED_FROM_FORECAST: Final = ("dry_run", "paused", "reason", "by", "key")
 
 
 def query(types: GraphqlTypeRegistry, operations: Mapping[str, ApiOperation]) -> dict[str, GraphQLField]:
-    """Of `Query`, by name."""
+    """Return the time travel fields of `Query`, keyed by name."""
     resolver = FieldResolver(
         read=lambda _, context: _read_past_state(operations["getMoment"], context.arguments)
     )
@@ -33,7 +36,7 @@ def query(types: GraphqlTypeRegistry, operations: Mapping[str, ApiOperation]) ->
 
 
 def execution_field(types: GraphqlTypeRegistry, operations: Mapping[str, ApiOperation]) -> GraphQLField:
-    """`Execution.moment`."""
+    """Return the field `Execution.moment`."""
     operation = operations["getMoment"]
     resolver = FieldResolver(
         read=lambda found, context: _read_past_state(operation, context.arguments | {"id": found["id"]})
@@ -42,8 +45,11 @@ def execution_field(types: GraphqlTypeRegistry, operations: Mapping[str, ApiOper
 
 
 def mutation(types: GraphqlTypeRegistry, operations: Mapping[str, ApiOperation]) -> dict[str, GraphQLField]:
-    """Of `Mutation`, by name. A dry run has a field of its own: with it `forkExecution` would give a union, and
-    documents that were written for an earlier release would not be valid."""
+    """Return the time travel fields of `Mutation`, keyed by name.
+
+    The dry run is a separate field. Otherwise `forkExecution` would return a union, which would invalidate documents
+    written for an earlier release.
+    """
     fork = operations["forkExecution"]
     return {
         "forkExecution": fork.field_of(
@@ -67,7 +73,7 @@ def mutation(types: GraphqlTypeRegistry, operations: Mapping[str, ApiOperation])
 def _past_state_field(
     types: GraphqlTypeRegistry, operation: ApiOperation, resolver: FieldResolver, *without: str
 ) -> GraphQLField:
-    """With `at` and `path` as the others take them: in an address they are texts."""
+    """Return a `moment` field with typed `at` and `path` arguments, like the other fields. The URL has strings."""
     arguments = operation.arguments(("seq", "path", *without)) | {
         "at": GraphQLArgument(
             LONG, description="The `seq` of an event. Without it, the last that can be shown.", out_name="seq"

@@ -1,8 +1,8 @@
-"""Types of GraphQL for the JSON Schemas of the OpenAPI document.
+"""Generates GraphQL types from the JSON Schemas of the OpenAPI document.
 
-An object with properties is an object, also one that extends another; one of several of them a union, a map a list of
-names and values, and whatever may be anything a `Value`. The schema of a property is only read here, when the type is
-made.
+A schema with properties becomes an object type, even if it extends another. A choice of objects becomes a union, a map
+becomes a list of names and values, and an unconstrained value becomes `Value`. Property schemas are read only here,
+when the type is created.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from node.features.graphql.resolver.fields import FieldResolver, field_of
 from node.features.graphql.resolver.scalars import DATE, DATE_TIME, LONG, VALUE
 
 ValueConverter = Callable[[Any], Any]
-"""From what GraphQL has to what the HTTP API has, or back."""
+"""Converts a value between its GraphQL and HTTP API representations."""
 
 _CHOICES: Final = re.compile(r"\^\((\w+(?:\|\w+)+)\)\$")
 _FORMATS: Final = {"date-time": DATE_TIME, "date": DATE}
@@ -47,12 +47,12 @@ _INT_MAX: Final = (1 << 31) - 1
 
 
 class GraphqlTypeRegistry:
-    """Owner of all named types. `fields` of objects may be added to until a schema is made of them."""
+    """Creates and holds all named types. Entries can be added to `fields` until the schema is built."""
 
     def __init__(self, schemas: Json) -> None:
         self._schemas = dict(schemas)
         self._bases: dict[tuple[str, str], str] = {}
-        """By schema and property: the schema that it has this from."""
+        """Maps (schema, property) to the schema that the property is inherited from."""
         for name in [name for name, each in schemas.items() if "allOf" in each]:
             self._extend(name)
         self.fields: dict[str, dict[str, GraphQLField]] = {}
@@ -65,7 +65,7 @@ class GraphqlTypeRegistry:
             self._enum(_choices(schema.get("items", schema)), name)
 
     def _extend(self, name: str) -> None:
-        """One that is another one and more gets the properties of both, each with the type that it has there."""
+        """Flatten an `allOf` schema. Inherited properties keep the types that they have in the base."""
         (base, base_name), (more, _) = map(self.resolved, self._schemas[name]["allOf"])
         self._bases |= {(name, prop): base_name for prop in base["properties"].keys() - more["properties"]}
         self._schemas[name] = more | {
@@ -74,7 +74,7 @@ class GraphqlTypeRegistry:
         }
 
     def resolved(self, schema: Json) -> tuple[Json, str]:
-        """Without null and references, and the name that the document has for it, if any."""
+        """Resolve references and remove the null alternative. Return the schema and its OpenAPI name, if any."""
         if "$ref" in schema:
             name = schema["$ref"].rpartition("/")[2]
             return self._schemas[name], name
@@ -86,10 +86,10 @@ class GraphqlTypeRegistry:
             return {**schema, "type": kinds[0] if len(kinds) == 1 else None}, ""
         return schema, ""
 
-    # ---- what is answered -------------------------------------------------------------------------------------
+    # ---- output types --------------------------------------------------------------------------------------
 
     def output(self, schema: Json, type_name: str, prop: str = "") -> Any:
-        """Nullable. `place`: what it is called if the document has no name for it."""
+        """Return the nullable output type for a schema. `type_name` is used if the document does not name it."""
         schema, known = self.resolved(schema)
         type_name = known or type_name
         name = names.TYPES.get(type_name, type_name)
@@ -108,13 +108,13 @@ class GraphqlTypeRegistry:
         return self._leaf(schema, name, prop)
 
     def named(self, schema: str) -> GraphQLObjectType:
-        """The object of the schema with this name."""
+        """Return the object type for the OpenAPI schema with this name."""
         return cast(GraphQLObjectType, self.output({"$ref": schema}, schema))
 
     def object(
         self, name: str, fields: dict[str, GraphQLField], about: str | None = None
     ) -> GraphQLObjectType:
-        """A new one."""
+        """Create and register an object type."""
         self.fields[name] = fields
         made = GraphQLObjectType(
             name, lambda: fields, lambda: self.interfaces.get(name, []), description=about
@@ -123,7 +123,7 @@ class GraphqlTypeRegistry:
         return made
 
     def object_of(self, name: str, schema: Json, type_name: str) -> GraphQLObjectType:
-        """A new one, with a field for each property."""
+        """Create an object type with a field for each property of `schema`."""
         made = self.object(name, {}, _description(schema, schema["properties"]))
         made.extensions["required"] = frozenset(schema.get("required", ()))
         for prop in schema["properties"]:
@@ -133,7 +133,7 @@ class GraphqlTypeRegistry:
         return made
 
     def field(self, owner: Json, type_name: str, prop: str) -> GraphQLField:
-        """For a property."""
+        """Return the field for the property `prop` of the schema `owner`."""
         schema = names.SCHEMAS.get((type_name, prop)) or owner["properties"][prop]
         kind = self.output(schema, names.TYPES.get(type_name, type_name) + names.pascal(prop), prop)
         shape = self._output_converter(schema)
@@ -150,7 +150,7 @@ class GraphqlTypeRegistry:
         )
 
     def _output_converter(self, schema: Json) -> ValueConverter | None:
-        """Maps become lists."""
+        """Return a function that converts the maps in a value to lists, or None if there are no maps."""
         schema, _ = self.resolved(schema)
         if schema.get("type") == "array":
             return _list_converter(self._output_converter(schema.get("items") or {}))
@@ -171,7 +171,7 @@ class GraphqlTypeRegistry:
         )
 
     def _union(self, name: str, choices: list[Json], type_name: str) -> GraphQLUnionType:
-        """An object is the first of them whose required properties it has."""
+        """Create a union. A value resolves to the first member whose required properties it has."""
         members = [
             self.output(each, type_name + names.pascal(next(iter(each.get("properties", "_")))))
             for each in choices
@@ -180,12 +180,15 @@ class GraphqlTypeRegistry:
         self._register(made)
         return made
 
-    # ---- what is sent -----------------------------------------------------------------------------------------
+    # ---- input types ---------------------------------------------------------------------------------------
 
     def argument(
         self, schema: Json, type_name: str, prop: str, *, is_required: bool, others: Collection[str] = ()
     ) -> tuple[GraphQLArgument, ValueConverter]:
-        """And what makes JSON of its value. `others`: names that its description may speak of."""
+        """Return an argument, and a function that converts its value to JSON.
+
+        `others` are the names that its description may mention.
+        """
         kind, convert = self._input(schema, type_name + names.pascal(prop), prop)
         description = _description(schema, others)
         if schema.get("default") not in (None, "", False, [], {}):
@@ -201,8 +204,10 @@ class GraphqlTypeRegistry:
         return made, convert or (lambda value: value)
 
     def arguments(self, body: Json, type_name: str) -> tuple[dict[str, GraphQLArgument], ValueConverter]:
-        """One for each property, and what makes the object of their values. Null is as good as nothing, but where it is
-        a value like any other, or says something else than leaving it out does."""
+        """Return an argument for each property, and a function that builds the JSON object from their values.
+
+        A null argument is omitted, unless null is an ordinary value for the property or differs from omitting it.
+        """
         made = {
             prop: self.argument(
                 schema,
@@ -259,7 +264,7 @@ class GraphqlTypeRegistry:
             self._register(GraphQLInputObjectType(name, fields))
         return self._named[name]
 
-    # ---- both -------------------------------------------------------------------------------------------------
+    # ---- types for both input and output -------------------------------------------------------------------
 
     def _leaf(self, schema: Json, name: str, prop: str) -> GraphQLScalarType | GraphQLEnumType:
         choices, kind = _choices(schema), schema.get("type")
@@ -275,7 +280,7 @@ class GraphqlTypeRegistry:
         return GraphQLFloat if kind == "number" else VALUE
 
     def _enum(self, choices: list[str], name: str) -> GraphQLEnumType:
-        """One for all places that have these values: what was read can be sent."""
+        """Return the enum for these values. It is shared, so that a value from a response can be used as input."""
         key = frozenset(choices)
         if key not in self._enums:
             self._enums[key] = GraphQLEnumType(name, {names.constant(each): each for each in choices})
@@ -297,7 +302,7 @@ def _choices(schema: Json) -> list[str]:
 
 
 def _values_of(schema: Json) -> Json | None:
-    """Of a map whose values have a type."""
+    """Return the schema of a typed map's values, or None for any other schema."""
     values = schema.get("additionalProperties")
     return values if isinstance(values, dict) and not _is_anything(values) else None
 
@@ -307,12 +312,14 @@ def _is_anything(schema: Json) -> bool:
 
 
 def _is_null_sent(schema: Json) -> bool:
-    """What may be null and has no default stays as it is when it is left out; null takes it away."""
+    """Return whether an explicit null must be sent.
+
+    For a nullable property without a default, omission keeps the current value and null clears it.
+    """
     return _is_anything(schema) or not (_is_non_null(schema) or "default" in schema)
 
 
 def _is_non_null(schema: Json) -> bool:
-    """Is it never null?"""
     kinds = [each.get("type") for each in (schema, *(schema.get("anyOf") or schema.get("oneOf", ())))]
     has_null = any(kind == "null" or (isinstance(kind, list) and "null" in kind) for kind in kinds)
     return not (has_null or _is_anything(schema) or None in schema.get("enum", ()))
@@ -355,7 +362,7 @@ def _description(schema: Json, others: Collection[str]) -> str | None:
 
 
 def adapt_description(text: str, others: Collection[str]) -> str:
-    """A text of the document, without what it says of addresses, and with these names as they are here."""
+    """Adapt an OpenAPI description: remove references to URLs, and convert the names in `others` to camel case."""
     text = " ".join(text.split())
     text = re.sub(
         r"^With \?\w+=1\.$|^`(POST|PUT) [^`]*`(,? (and )?(`[/:][^`]*`|its test))*[.:;]? ?", "", text

@@ -1,5 +1,5 @@
-"""Workflows of other engines as ours, each with a report of what has come along. Pure: nothing of a file is run.
+"""Converts the workflows of other engines, and reports what became of each construct.
 
-`reading.py` is the entry, and `report.py` has what an import gives. Each engine has a folder, whose `imported` takes
-the parsed file.
+The package is pure: no code from the imported file is run. Start with `pipeline.py`, the entry point. `report.py`
+defines the result. Each engine has a sub-package, whose `imported` function takes the parsed file.
 """

@@ -1,4 +1,4 @@
-"""What every importer writes with: ids, steps, edges, and the report beside them."""
+"""Builders that all importers use to create ids, steps, edges and report entries."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from node.features.importers.converters.report import (
 
 ID_CHARS_MAX: Final = 60
 STEPS_MAX: Final = 10_000
-"""Of one workflow, as `validate` has it."""
+"""The limit for one workflow, which is the one that `validate` enforces."""
 WORKFLOWS_MAX: Final = 1000
 TOTAL_STEPS_MAX: Final = 100_000
 
@@ -31,14 +31,14 @@ _CAMEL_CASE_BOUNDARY: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[
 
 
 class UniqueNameGenerator:
-    """Gives each name once: small letters, digits and `between`, beginning with a letter."""
+    """Generates unique names that start with a letter and consist of lowercase letters, digits and `separator`."""
 
     def __init__(self, separator: str = "_", fallback_prefix: str = "step") -> None:
         self._separator, self._fallback_prefix = separator, fallback_prefix
         self._last: dict[str, int] = {}
 
     def new(self, name_hint: object) -> str:
-        """`Get HTTPOrders` is `get_http_orders`, then `get_http_orders_2`."""
+        """Return an unused name. `Get HTTPOrders` gives `get_http_orders`, and then `get_http_orders_2`."""
         letters = unicodedata.normalize("NFKD", str(name_hint)[: 4 * ID_CHARS_MAX])
         spaced = _CAMEL_CASE_BOUNDARY.sub(
             " ", "".join(each for each in letters if not unicodedata.combining(each))
@@ -55,18 +55,21 @@ class UniqueNameGenerator:
 
 
 class ImportBuilder:
-    """One import in the making. Raises NotImportable beyond its bounds."""
+    """Builds the result of one import. Raises `NotImportable` if the result exceeds a size limit."""
 
     def __init__(self, engine: str) -> None:
         self.imported = ImportResult(engine)
         self.steps_count = 0
         self._workflow_ids = UniqueNameGenerator("-", "workflow")
-        self._prerequisite_indexes: dict[tuple[str, str], int] = {}  # in `to_make`
+        self._prerequisite_indexes: dict[tuple[str, str], int] = {}  # indexes into `to_make`
         self._connection_names = UniqueNameGenerator("-", "connection")
         self._connections: dict[str, str] = {}
 
     def workflow(self, wish: object, **keys: Any) -> FlowBuilder:
-        """A new one, with an id like `wish`. The first is the main one. `keys`: such as `name` and `inputs`."""
+        """Add a workflow whose id is derived from `name_hint`.
+
+        The first workflow is the main one. `keys` are top-level fields, such as `name` and `inputs`.
+        """
         if len(self.imported.workflows) >= WORKFLOWS_MAX:
             raise NotImportable(f"it would make more than {WORKFLOWS_MAX:,} workflows: import it in parts")
         flow = FlowBuilder(self, self._workflow_ids.new(wish), keys)
@@ -74,14 +77,17 @@ class ImportBuilder:
         return flow
 
     def connection_name(self, name_hint: str, *identity: object) -> str:
-        """The same for the same arguments, and for no others: names that differ may have the same letters a to z."""
+        """Return a connection name that is stable for these arguments and unique to them.
+
+        Normalizing alone is not enough, because different names can reduce to the same ASCII letters.
+        """
         key = repr((name_hint, identity))
         if key not in self._connections:
             self._connections[key] = self._connection_names.new(name_hint)
         return self._connections[key]
 
     def require(self, prerequisite: ImportPrerequisite) -> None:
-        """Said once, however often it is needed."""
+        """Record a prerequisite. It is listed once, however often it is required."""
         listed, key = self.imported.to_make, (prerequisite.kind, prerequisite.name)
         if (index := self._prerequisite_index(key)) is None:
             self._prerequisite_indexes[key] = len(listed)
@@ -101,7 +107,10 @@ class ImportBuilder:
 
 
 class FlowBuilder:
-    """One workflow in the making, of level 2. `tree` is its JSON, and `steps` has its steps by their ids."""
+    """Builds one imported workflow, in language version 2.
+
+    `tree` is the workflow's JSON, and `steps` maps ids to steps.
+    """
 
     def __init__(self, builder: ImportBuilder, workflow_id: str, keys: Tree) -> None:
         self.builder = builder
@@ -112,11 +121,11 @@ class FlowBuilder:
         self._edges: set[tuple[str, str, str]] = set()
 
     def new_id(self, name_hint: object) -> str:
-        """One that no other step has or gets, and that expressions name as `node.ID`."""
+        """Reserve a unique step id that expressions can refer to as `node.ID`."""
         return self._ids.new(name_hint)
 
     def put(self, step_id: str, type: str, data: Tree | None = None, **keys: Any) -> str:
-        """Adds a step under an id from `new_id`. `keys`: such as `policy`, `position` and `_source`."""
+        """Add a step with an id from `new_id`. `keys` are extra fields, such as `policy`, `position` and `_source`."""
         assert step_id not in self.steps
         self.builder.steps_count += 1
         if len(self.steps) >= STEPS_MAX or self.builder.steps_count > TOTAL_STEPS_MAX:
@@ -138,7 +147,7 @@ class FlowBuilder:
         port: str = "",
         **keys: Any,
     ) -> str:
-        """Adds a step, behind the `port` of the step `after` if that is given. Returns its id."""
+        """Add a step and return its id. If `after` is given, connect `port` of that step to the new one."""
         step_id = self.put(self.new_id(name_hint), type, data, **keys)
         if after:
             self.edge(after, step_id, port)
@@ -146,7 +155,7 @@ class FlowBuilder:
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        """An exception takes away the steps and edges that were added within, and what they need."""
+        """Roll back the steps, edges and prerequisites added in the block if it raises an exception."""
         nodes, edges, to_make = self.tree["nodes"], self.tree["edges"], self.builder.imported.to_make
         counts = len(nodes), len(edges), len(to_make)
         try:
@@ -160,7 +169,7 @@ class FlowBuilder:
             raise
 
     def edge(self, source: str, target: str, port: str = "") -> None:
-        """The same edge twice is one."""
+        """Add an edge, unless it already exists."""
         if (source, target, port) not in self._edges:
             self._edges.add((source, target, port))
             handle = {"sourceHandle": port} if port else {}
@@ -169,7 +178,9 @@ class FlowBuilder:
     def schedule(
         self, definition: Tree, about: str = "It starts the workflow.", *, is_trigger: bool = False
     ) -> ImportPrerequisite:
-        """Writes the file of one that starts it. Returns what is then to be made, for `needs`."""
+        """Add the file of a schedule or trigger for this workflow, and return the prerequisite to pass to
+        `require`.
+        """
         files, name, number = self.builder.imported.files, self.id, 1
         while schedule_path(name) in files:
             number += 1
@@ -186,7 +197,7 @@ class FlowBuilder:
         )
 
     def add_placeholder(self, name: str, kind: str, reason: str, original: Any, *, step_id: str = "") -> str:
-        """Adds the step that fails in its place, without edges, and reports it. Returns its id."""
+        """Add and report a failing step for an unsupported construct, and return its id. No edges are added."""
         step = failing_step(step_id or self.new_id(name), f"{name} is not carried over. {reason}", original)
         step_id = self.put(step["id"], step["type"], step["data"], _source=original)
         self.report(name, kind, "not_carried_over", reason, [step_id])

@@ -1,6 +1,7 @@
-"""Keys that code, commands, comments and connection strings give a name to, or hand to a login.
+"""Detects credentials in code, commands, comments and connection strings.
 
-Here a name alone tells little: `token: "access_token"` names a field. So the value has to look like a key as well.
+A credential is found if it is assigned to a name or passed to a login. The name alone is weak evidence
+(`token: "access_token"` names a field), so the value must look like a credential too.
 """
 
 from __future__ import annotations
@@ -32,13 +33,16 @@ _RANDOM_LOOKING: Final = re.compile(r"(?=[A-Za-z]{0,99}\d)(?=\d{0,99}[A-Za-z])[A
 def find_code_credentials(
     text: str, is_credential_name: Callable[[str], bool]
 ) -> Iterator[tuple[int, int, str]]:
-    """Where each begins and ends, and what it is. `is_of_keys`: does this name always stand before one?"""
+    """Yield the start, end and kind of each credential.
+
+    `is_credential_name` returns whether a name always denotes a credential.
+    """
     for found in _LOGIN_OR_PRIVATE_KEY.finditer(text):
         yield *found.span(found.lastindex or 0), "private key" if found.lastindex == 3 else "password"
     for found in _NAMED.finditer(text):
         name, part = found[1], "quoted" if found["quoted"] else "bare"
         value = found[part]
-        if part == "bare" and found[2] != "=" and len(value) < 16:  # as likely a variable
+        if part == "bare" and found[2] != "=" and len(value) < 16:  # just as likely a variable
             continue
         is_a_word = part == "quoted" and value.isalnum() and not _PASSWORD_NAME.search(value)
         if is_named_credential(name, value, is_credential_name) or (
@@ -48,10 +52,10 @@ def find_code_credentials(
 
 
 def is_named_credential(name: str, value: str, is_credential_name: Callable[[str], bool]) -> bool:
-    """Sure enough to be taken out wherever it stands."""
+    """Return whether the value is so likely a credential that it should be removed wherever it occurs."""
     if not 8 <= len(value) <= 4000 or "{" in value or len(value.split()) != 1 or _REFERENCE.match(value):
         return False
     if is_credential_name(name) or _PASSWORD_NAME.search(name[-20:]):
         return not value.isdigit() and any(map(str.isdigit, value))
-    is_service_key = name[-3:].lower() == "key" and name[:-3].isupper()  # as OPENAI_KEY
+    is_service_key = name[-3:].lower() == "key" and name[:-3].isupper()  # such as OPENAI_KEY
     return is_service_key and _RANDOM_LOOKING.search(value) is not None

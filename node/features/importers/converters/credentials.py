@@ -1,8 +1,10 @@
-"""Keys that are written out in a file do not come along.
+"""Removes hard-coded credentials from imported workflows.
 
-In an `http` step one becomes `{{ secrets.NAME }}`. No other step may read a secret: there it becomes `[secret NAME]`,
-and a step that fails is put before. The same mark stands in `_source`, in the report and in other files.
-Keys are told by their names, their places and a few well-known forms, so one that has none of these is not found.
+In an `http` step, a credential becomes `{{ secrets.NAME }}`. No other step may read a secret, so there it becomes
+`[secret NAME]`, and a failing step is inserted first. The same placeholder is used in `_source`, the report and
+generated files.
+
+Credentials are detected by name, by location and by a few well-known formats. One that matches none of these is missed.
 """
 
 from __future__ import annotations
@@ -60,12 +62,15 @@ _DISPLAY_ONLY_TYPES: Final = ("fail", "log")
 _IGNORED_FIELDS: Final = ("pinData", "staticData")
 
 CredentialReplacer = Callable[[str, str], str]
-"""(key, what it is to its service) -> what stands in its place."""
+"""A function that takes a credential and its kind, such as "password", and returns the replacement text."""
 
 
 def remove_credentials(imported: ImportResult, parsed: Any = None) -> None:
-    """`parsed`: the file, in which a key still stands beside its name. Raises NotImportable for more than
-    `KEYS_MAX`."""
+    """Remove the credentials from `imported`, in place.
+
+    `parsed` is the source file, where each credential is still next to its name. Raises `NotImportable` if there are
+    more than `CREDENTIALS_MAX`.
+    """
     scrubber = _CredentialScrubber(imported, _find_named_credentials(parsed))
     for tree in imported.workflows.values():
         for step in tree["nodes"]:
@@ -115,7 +120,7 @@ def _is_key(name: str, value: str) -> bool:
 
 
 def _find_named_credentials(parsed: Any) -> dict[str, str]:
-    """The names of keys, by their values. In the code that an importer writes the two may stand apart."""
+    """Map each credential in the source file to its name. Generated code may separate the two."""
     found: dict[str, str] = {}
 
     def note(name: str, text: str) -> str:
@@ -137,7 +142,7 @@ def _too_many() -> NotImportable:
 
 
 def _find_credentials(text: str, *, is_url: bool, requests_only: bool) -> Iterator[tuple[int, int, str]]:
-    """Where each begins and ends, and what it is."""
+    """Yield the start, end and kind of each credential in the text."""
     if not requests_only:
         yield from find_code_credentials(text, _is_credential_name)
     for found in _WELL_KNOWN.finditer(text):
@@ -171,7 +176,10 @@ def _replace_matches(
 
 
 def _map_strings(value: Any, transform: Callable[[str, str], str], name: str = "") -> Any:
-    """`of_text` gets each text with the name that it has; engines write some headers as `{name, value}`."""
+    """Return a copy of `value` with `transform(name, string)` applied to each string.
+
+    The name is the object key, or the sibling field where an engine writes pairs such as `{name, value}`.
+    """
     if isinstance(value, str):
         return transform(name, value)
     if isinstance(value, list):
@@ -197,9 +205,9 @@ def _map_strings(value: Any, transform: Callable[[str, str], str], name: str = "
 def replace_credentials(
     replacer: CredentialReplacer, name: str, text: str, *, requests_only: bool = False
 ) -> str:
-    """A text that stands under this name, with what `mark` gives in the place of each key.
+    """Return `text`, the value of the field `name`, with each credential replaced by `replacer`.
 
-    `of_requests`: only those that seem to be for an address or a header.
+    With `requests_only`, only credentials that appear to belong to a URL or a header are replaced.
     """
     scheme = _SCHEME.match(text)
     assert scheme is not None
@@ -210,7 +218,7 @@ def replace_credentials(
 
 
 class _CredentialScrubber:
-    """Owner of the keys that were found. `names`: of their secrets, by their values."""
+    """Replaces credentials and tracks those it has found. `names` maps each credential to its secret's name."""
 
     def __init__(self, imported: ImportResult, named: dict[str, str]) -> None:
         self.names: dict[str, str] = {}
@@ -218,9 +226,8 @@ class _CredentialScrubber:
         self.to_make: list[ImportPrerequisite] = []
         self._names = UniqueNameGenerator(fallback_prefix="key")
         self._taken = {each.name for each in imported.to_make if each.kind == "secret"}
-        self._referenced: dict[
-            int, dict[str, None]
-        ] = {}  # names, by the identity of their steps; as the next
+        # This and the next attribute map `id(step)` to secret names.
+        self._referenced: dict[int, dict[str, None]] = {}
         self._redacted: dict[int, dict[str, None]] = {}
         self._known: tuple[int, re.Pattern[str] | None] = (-1, None)
 
@@ -247,7 +254,9 @@ class _CredentialScrubber:
         return replacer
 
     def scrub_request(self, step: Tree) -> None:
-        """What stands inside a template is left to `of_step`."""
+        """Replace the credentials of an `http` step with secret references. `scrub_step` handles those in
+        templates.
+        """
         data = step["data"]
         host = _HOST.search(str(data.get("url")))
         replacer = self._replacer(step, self._referenced, "{{ secrets.NAME }}", host[1] if host else "")
@@ -289,7 +298,7 @@ class _CredentialScrubber:
                 holder["_source"] = _map_strings(holder["_source"], of_source)
 
     def finish(self, step: Tree, patcher: WorkflowPatcher, in_requests: set[str]) -> None:
-        """What is known to be a key from elsewhere goes too, and the report is told."""
+        """Remove the credentials that were detected elsewhere from the step, and update the report."""
         lost = self._replacer(step, self._redacted, "[secret NAME]")
         for part in step.keys() - {"id", "type", "data"}:
             step[part] = self.redact(step[part])
@@ -316,7 +325,7 @@ class _CredentialScrubber:
             )
 
     def redact(self, value: Any, *, by_name: bool = False) -> Any:
-        """For what only people read."""
+        """Redact the credentials in a value that is only displayed, never executed."""
 
         def replacer(key: str, kind: str) -> str:
             return f"[secret {self._name(key, kind, 'workflow')}]"

@@ -1,4 +1,4 @@
-"""The engines whose files are read, by the names of their folders."""
+"""The display names of the supported engines, keyed by the name of each importer's package."""
 
 from typing import Final
 

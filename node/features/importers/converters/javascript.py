@@ -1,4 +1,4 @@
-"""JavaScript of other engines' files, read as far as its tokens."""
+"""A minimal tokenizer for the JavaScript in imported files."""
 
 from __future__ import annotations
 
@@ -16,12 +16,14 @@ _TOKEN: Final = re.compile(
 _REGEX_LITERAL: Final = re.compile(r"/(?:[^/\\\[\n]|\\.|\[(?:[^\]\\\n]|\\.)*\]?)*/?[a-z]*")
 _TEMPLATE_TEXT: Final = re.compile(r"(?:[^`\\$]|\\.|\$(?!\{))*(\$\{|`?)", re.DOTALL)
 _TOKENS_BEFORE_REGEX: Final = frozenset([*"(,=:[!&|?{;+-*%<>~^", "return", "typeof", "case"])
-_SECOND_BRACE: Final = re.compile(r"(?<=\{)\{(?!\d)")  # before a digit it may count, in a pattern
+_SECOND_BRACE: Final = re.compile(r"(?<=\{)\{(?!\d)")  # before a digit, it may be a regex quantifier
 
 
 def tokens_of(code: str) -> Iterator[tuple[int, str]]:
-    """With where each begins; no comments. Of a template text only what stands in `${ }` is there, and a pattern is
-    `/…/`."""
+    """Yield the offset and text of each token, skipping comments.
+
+    For a template literal, only the code inside `${ }` is tokenized. A regex literal is yielded as `/…/`.
+    """
     at, last = 0, "("
     braces: list[str] = []
     while at < len(code):
@@ -44,8 +46,10 @@ def tokens_of(code: str) -> Iterator[tuple[int, str]]:
 
 
 def escape_double_braces(code: str) -> str:
-    """The same program, in which nothing looks like a template of ours. `String.raw` would show the difference: such a
-    program stays as it is, and the loader refuses it."""
+    """Return an equivalent program in which nothing looks like a Thaiyyal template.
+
+    `String.raw` would expose the escapes, so a program that uses it is returned unchanged, and the loader rejects it.
+    """
     if not looks_like_template(code) or "String.raw" in code:
         return code
     tokens = dict(tokens_of(code))

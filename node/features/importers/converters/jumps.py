@@ -1,9 +1,10 @@
-"""States that may jump back, as steps that may not. It knows no engine.
+"""Converts a state graph with backward jumps to an acyclic graph of steps, for any engine.
 
-States that can reach each other become the body of one `while_loop`. A jump back ends the round, and the value of a
-round says where to go on: `{"next": state, "value": …}`. Where rounds begin at several states (loops in each other, a
-loop with two ways in), the body begins with a `switch`. So every graph has a form, and no state is there twice; what
-has none is a loop below as many others as the language nests.
+States that can reach each other become the body of one `while_loop`. A backward jump ends the iteration, whose result
+says where to continue: `{"next": state, "value": …}`. If an iteration can start at several states (nested loops, or a
+loop with two entries), the body starts with a `switch`.
+
+This converts every graph without duplicating a state, unless a loop would exceed the language's nesting limit.
 """
 
 from __future__ import annotations
@@ -18,18 +19,22 @@ from node.language.errors import WorkflowError
 from node.language.v2.plan import LOOP_DEPTH_MAX
 
 LOOP_ITERATIONS_MAX: Final = 25_000
-"""Of one loop, unless its importer knows a bound of the engine: what jumps for ever fails, with `limit_exceeded`."""
+"""The iteration limit of a loop, unless the importer passes its engine's limit.
+
+An endless loop fails with `limit_exceeded`.
+"""
 
 
 class LoopNestingError(WorkflowError):
-    """The jumps cannot become a loop. The text is a sentence for the report."""
+    """The jumps cannot be converted to a loop. The message is a sentence for the import report."""
 
 
 @dataclass(frozen=True, slots=True)
 class StateExit:
-    """Out of a state: from `port` of `step` to the state `to`; None is the end.
+    """A transition from `port` of `step` to the state `to`, or to the end if `to` is None.
 
-    `value`: an expression of `input`, the result of `step`, for what is handed on; behind a switch `input.value`.
+    `value` is an expression for the data that is passed on, in which `input` is the result of `step`. After a `switch`,
+    it is `input.value`.
     """
 
     step: str
@@ -40,8 +45,10 @@ class StateExit:
 
 @dataclass(frozen=True, slots=True)
 class JumpState:
-    """Steps that are there already. Only `entry` reads the state's input, and one of `ways` is taken, or none if it
-    fails."""
+    """A state whose steps have already been added.
+
+    Only the step `entry` reads the state's input. Exactly one of `exits` is taken, or none if the state fails.
+    """
 
     entry: str
     exits: Sequence[StateExit] = ()
@@ -49,7 +56,7 @@ class JumpState:
 
 @dataclass(frozen=True, slots=True)
 class StateCycle:
-    """States that reach each other, and those of them at which a round may begin."""
+    """A group of states that can reach each other. An iteration can start at any of `heads`."""
 
     states: tuple[str, ...]
     heads: tuple[str, ...]
@@ -57,15 +64,18 @@ class StateCycle:
 
 @dataclass(frozen=True, slots=True)
 class WiredStates:
-    """`ends`: the ways to the end, of which one is taken. `loops`: for each state in a loop, the id of its
-    `while_loop`."""
+    """The result of `wire`.
+
+    `ends` are the exits to the end, one of which is taken. `loops` maps each state in a loop to the id of its
+    `while_loop`.
+    """
 
     ends: list[StateExit]
     loops: dict[str, str]
 
 
 def reachable_states(start: str, successors: Mapping[str, Sequence[str]]) -> list[str]:
-    """The states that can be reached, `start` first."""
+    """Return the reachable states, with `start` first."""
     found, seen = [start], {start}
     for name in found:
         for to in successors[name]:
@@ -76,8 +86,10 @@ def reachable_states(start: str, successors: Mapping[str, Sequence[str]]) -> lis
 
 
 def find_cycles(start: str, successors: Mapping[str, Sequence[str]]) -> list[StateCycle]:
-    """The loops among the states that can be reached, by Tarjan's algorithm. Without the jumps to its heads a loop has
-    no cycle."""
+    """Find the loops among the reachable states with Tarjan's algorithm.
+
+    Removing the jumps to a loop's heads makes it acyclic.
+    """
     number = {start: 0}
     low = {start: 0}
     open_states, path = {start: None}, {start}
@@ -119,9 +131,10 @@ def wire(
     depth: int = 0,
     rounds_max: int = LOOP_ITERATIONS_MAX,
 ) -> WiredStates:
-    """Join the states by edges, from `first`, which leads to the first of them. Each must be one that `reached` gives.
+    """Connect the states with edges, starting with `first`, which leads to the initial state.
 
-    `depth`: how many loops are around the deepest of the steps so far. Raises NoLoop, before anything is added.
+    All states must be reachable (see `reachable_states`). `depth` is the number of loops that enclose the deepest step
+    so far. Raises `LoopNestingError` before anything is added.
     """
     assert first.to is not None
     successors = {
@@ -144,7 +157,7 @@ def wire(
 
 
 def materialize_exit(flow: FlowBuilder, state_exit: StateExit, name_hint: str = "") -> tuple[str, str]:
-    """The step and port that give the value of a way as it is: its own, or a step that is added."""
+    """Return the step and port whose result is the exit's value, adding an `expression` step if necessary."""
     if state_exit.value == "input":
         return state_exit.step, state_exit.port
     step = flow.step(
@@ -157,7 +170,7 @@ def materialize_exit(flow: FlowBuilder, state_exit: StateExit, name_hint: str = 
 
 
 def expression_literal(value: str | Sequence[str] | None) -> str:
-    """Texts in an expression, where two braces would be refused as a template."""
+    """Return the value as an expression literal, escaping `{{`, which would be rejected as a template."""
     return json.dumps(value, ensure_ascii=False).replace("{{", "{\\u007b")
 
 
@@ -178,7 +191,7 @@ class _StateConnector:
         return loop_id
 
     def connect(self, state_exit: StateExit) -> None:
-        """A way that begins in no body."""
+        """Connect an exit that starts outside of any loop body."""
         if state_exit.to is None:
             self.ends.append(state_exit)
         elif state_exit.to in self.loop_of:
@@ -187,7 +200,7 @@ class _StateConnector:
             self._enter(state_exit)
 
     def close(self, loop: StateCycle, loop_id: str) -> None:
-        """The body, and what follows it."""
+        """Connect the loop's body and the states that follow the loop."""
         for state_exit in self._choice(StateExit(loop_id, None, "body"), loop.heads, f"{loop_id}_at"):
             self._enter(state_exit)
         heads = set(loop.heads)
@@ -205,7 +218,7 @@ class _StateConnector:
             self.connect(state_exit)
 
     def _choice(self, source: StateExit, targets: Sequence[str | None], name_hint: str) -> list[StateExit]:
-        """From the value of a round to the state that it names."""
+        """Return one exit for each target, selected by `next` in the iteration's value."""
         if len(targets) <= 1:
             return [StateExit(source.step, to, source.port, f"{source.value}.value") for to in targets]
         cases = [

@@ -1,4 +1,4 @@
-"""Changes to a workflow that an importer has finished, and with them to its report."""
+"""Patches a workflow after its importer has finished, and keeps the import report in sync."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from node.features.importers.converters.report import (
 
 
 class WorkflowPatcher:
-    """Of one workflow. `close` draws the edges anew."""
+    """Patches one imported workflow. Call `close` at the end to update the edges."""
 
     def __init__(self, imported: ImportResult, workflow_id: str) -> None:
         self._constructs = imported.constructs
@@ -35,7 +35,7 @@ class WorkflowPatcher:
         self._report(step_id, "different", how)
 
     def fail_before(self, step: Tree, reason: str) -> None:
-        """The step stays as it is, for whoever mends it."""
+        """Insert a failing placeholder before `step`, which is left unchanged for the user to fix."""
         reason += (
             f" This placeholder only blocks the step {step['id']}, and needs no replacement. After you correct that "
             "step, connect the incoming edges of the placeholder to it, and delete the placeholder."
@@ -49,7 +49,10 @@ class WorkflowPatcher:
         self._report(step["id"], "not_carried_over", reason, guard)
 
     def fail_instead(self, step: Tree, reason: str) -> None:
-        """What it was is under `_source`, unless the original is."""
+        """Replace `step` with a failing placeholder.
+
+        The step's definition is saved in `_source`, unless that already holds the construct from the imported file.
+        """
         reason += f" {self._instructions(step)}"
         edges = [
             each for each in self._tree["edges"] if each["source"] == step["id"] and "sourceHandle" in each
@@ -81,7 +84,7 @@ class WorkflowPatcher:
         )
 
     def close(self) -> None:
-        """No port leaves a step that fails, so nothing catches it."""
+        """Update the edges. Edges that leave a placeholder lose their ports, so that nothing catches its failure."""
         for edge in self._tree["edges"]:
             edge["target"] = self._guards.get(edge["target"], edge["target"])
             if edge["source"] in self._failing:
@@ -89,7 +92,10 @@ class WorkflowPatcher:
         self._tree["edges"] += [{"source": guard, "target": step} for step, guard in self._guards.items()]
 
     def _report(self, step_id: str, verdict: Verdict, how: str, *first: str) -> None:
-        """`first` names the placeholder, because the report shows the first step of a construct."""
+        """Update the step's report entry.
+
+        `first` names the placeholder, because the report shows the first step of a construct.
+        """
         if step_id not in self._construct_indexes:
             self._construct_indexes[step_id] = len(self._constructs)
             self._constructs.append(

@@ -1,4 +1,4 @@
-"""From the bytes of a file to its import: which engine it is of, that one's importer, and what holds for all."""
+"""The import pipeline: detects a file's engine, runs its importer, and applies the checks common to all engines."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ _SUFFIXES: Final = re.compile(r"(\.(asl|sw|json|ya?ml|py|txt))+$", re.IGNORECASE
 
 
 def import_source(content: bytes, file_name: str = "", engine: str | None = None) -> ImportResult:
-    """`engine`: one of `ENGINES`, where the file is not to tell. Raises NotImportable, whatever is wrong with it.
+    """Convert a file of another engine. Raises `NotImportable` for any problem with the file.
 
-    Every workflow of the result loads, and has no key written out. Steps have a position where the file has one; the
-    editor places the others.
+    `engine` is a key of `ENGINES`, or None to detect it. Every workflow in the result loads, and has its hard-coded
+    credentials removed. Steps have a position if the file gives one, and the editor lays out the rest.
     """
     if len(content) > SOURCE_BYTES_MAX:
         raise NotImportable(f"it has more than {SOURCE_BYTES_MAX >> 20} MiB: export fewer workflows at once")
@@ -46,7 +46,8 @@ def import_source(content: bytes, file_name: str = "", engine: str | None = None
     except RecursionError:
         raise NotImportable("it is nested too deeply") from None
     except (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError) as error:
-        # Files are of strangers, and have more shapes than an importer names. The error's own text may quote a key.
+        # Files are untrusted, and can have shapes that no importer checks for. The original message is left out because
+        # it may quote a credential.
         text = f"a part of it is not as {ENGINES[engine]} writes it ({type(error).__name__}): export it again"
         raise NotImportable(text) from error
     add_required_packages(imported)
@@ -58,12 +59,12 @@ def _importer(engine: str) -> Any:
 
 
 def _json_copy(value: Any) -> Any:
-    """A copy that shares nothing, without halves of characters."""
+    """Return a deep copy in which lone surrogates are replaced."""
     return json.loads(json.dumps(value, ensure_ascii=False, allow_nan=False).encode(errors="replace"))
 
 
 def _detect_and_parse(text: str, name: str, engine: str | None) -> tuple[str, Any]:
-    """The engine, and what its importer takes. Raises SourceInvalid, NotImportable."""
+    """Return the engine and the input for its importer. Raises `SourceInvalid` or `NotImportable`."""
     if not text.strip():
         raise NotImportable("it is empty")
     if engine == _AIRFLOW or (engine is None and name.endswith(".py")):

@@ -1,4 +1,4 @@
-"""What an import gives: workflows, and for each construct of the file what has become of it."""
+"""The result of an import: the workflows, and a report on each construct of the source file."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ Tree = dict[str, Any]
 
 SOURCE_BYTES_MAX: Final = 10 * 1024 * 1024
 NOT_CARRIED_OVER: Final = "not_carried_over"
-"""The code with which a step fails that stands for what has not come along."""
+"""The error code of the placeholder step that replaces an unsupported construct."""
 
 
 class NotImportable(WorkflowError):
-    """The file as a whole: the text says why, and what to do."""
+    """The file cannot be imported at all. The message says why, and what to do."""
 
 
 class ImportedConstruct(Struct, frozen=True, omit_defaults=True):
-    """A node, state or task of the file, or a setting of the whole.
+    """The report entry for a node, state, task or workflow setting of the source file.
 
-    `name`, `kind`: as its engine calls it and its type. `how`: one sentence, unless it is the same. `steps`: the ids of
-    what it has become, in `workflow`.
+    `name` and `kind` are its name and type in the source engine. `how` explains any verdict other than `same`. `steps`
+    are the ids of the steps that it became in `workflow`.
     """
 
     name: str
@@ -36,7 +36,10 @@ class ImportedConstruct(Struct, frozen=True, omit_defaults=True):
 
 
 class ImportPrerequisite(Struct, frozen=True, omit_defaults=True):
-    """What the workflows need and an import does not bring. `type`: of a connection. `about` never has a value."""
+    """A resource that the imported workflows need, and that the user must create.
+
+    `type` is set for connections. The description in `about` never contains a secret value.
+    """
 
     kind: Literal["connection", "secret", "package", "schedule", "trigger", "workflow"]
     name: str
@@ -45,7 +48,11 @@ class ImportPrerequisite(Struct, frozen=True, omit_defaults=True):
 
 
 class ImportResult(Struct):
-    """`workflows`: by their ids, the main one first. `files`: others to be written beside them, by their paths."""
+    """The result of importing one file.
+
+    `workflows` is keyed by id, with the main workflow first. `files` holds additional files to write next to the
+    workflows, keyed by path.
+    """
 
     engine: str
     workflows: dict[str, Tree] = field(default_factory=dict)
@@ -55,17 +62,17 @@ class ImportResult(Struct):
 
     @property
     def is_complete(self) -> bool:
-        """Has everything come along, the same or otherwise?"""
+        """Whether every construct was converted, with or without differences."""
         return all(each.verdict != NOT_CARRIED_OVER for each in self.constructs)
 
 
 def schedule_path(name: str) -> str:
-    """Among the `files`, for a schedule or trigger that is to be made."""
+    """Return the path in `files` of a schedule or trigger definition."""
     return f"{name}.schedule.json"
 
 
 def escape_templates(value: Any) -> Any:
-    """A value of the file for the `data` of a step, where two braces would begin a template."""
+    """Escape `{{` in a value from the source file, so that it does not start a template in a step's `data`."""
     if isinstance(value, str):
         return value.replace("{{", '{{ "{{" }}')
     if isinstance(value, dict):
@@ -74,6 +81,6 @@ def escape_templates(value: Any) -> Any:
 
 
 def failing_step(step_id: str, reason: str, original: Any) -> Tree:
-    """In the place of what has not come along."""
+    """Return the placeholder step for an unsupported construct."""
     data = {"code": NOT_CARRIED_OVER, "message": escape_templates(reason)}
     return {"id": step_id, "type": "fail", "data": data, "_source": original}

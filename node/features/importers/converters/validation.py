@@ -1,4 +1,4 @@
-"""What an import gives loads. Packages are not at hand, so stand-ins take the place of their steps."""
+"""Ensures that every imported workflow loads. Packages are not available here, so their step types are stubbed."""
 
 from __future__ import annotations
 
@@ -20,11 +20,14 @@ CODE_FIELDS: Final = {"jq.run": "program", "jsonata.run": "expression", "javascr
 _OTHER_CODE: Final = ("sql", "command")
 _STEP_FIELD_PATH: Final = re.compile(r"nodes\[(\d+)\]\.((?:data|policy)\b.*)", re.DOTALL)
 _ROUNDS_MAX: Final = 5
-"""The loader names only so many problems at once."""
+"""Several passes may be needed, because the loader reports a limited number of problems at once."""
 
 
 def ensure_loadable(imported: ImportResult) -> None:
-    """A step whose fields the loader refuses is not carried over. Raises NotImportable for all else that it refuses."""
+    """Replace each step whose fields the loader rejects with a placeholder.
+
+    Raises `NotImportable` for any other load error.
+    """
     for workflow_id, tree in imported.workflows.items():
         for rounds_left in range(_ROUNDS_MAX, -1, -1):
             try:
@@ -49,7 +52,7 @@ def ensure_loadable(imported: ImportResult) -> None:
 
 
 def add_required_packages(imported: ImportResult) -> None:
-    """Those of its steps, unless the importer has."""
+    """List the packages that the steps use as prerequisites, unless the importer already has."""
     named = {
         each.name.removeprefix("thaiyyal-").replace("-", "_")
         for each in imported.to_make

@@ -1,4 +1,4 @@
-"""/v1/connections and /v1/connection-types. No answer has the value of a secret field."""
+"""The routes under /v1/connections and /v1/connection-types. Responses never contain secret values."""
 
 from __future__ import annotations
 
@@ -51,14 +51,17 @@ from node.features.integrations.connections.validation import validation_error
 TAG: Final = "connections"
 TAG_ABOUT: Final = "How steps and triggers reach databases, queues and services"
 
-_TRIES: Final = 8  # while others change the same connection
+_TRIES: Final = 8  # attempts when the connection is changed concurrently
 
 _Destinations = Annotated[tuple[Annotated[str, Meta(max_length=1000)], ...], Meta(max_length=allowed_max)]
 
 
 class ConnectionBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/connections/{name}`, and its test. Fields that are left out stay, and null takes one away. With another
-    `type` nothing stays. `only_new`: refuse it if there is one of this name."""
+    """The body of `PUT /v1/connections/{name}` and of a connection test.
+
+    Omitted fields are unchanged, and null removes a field. Changing `type` discards all fields. With `only_new`, the
+    request fails if the name is already in use.
+    """
 
     type: ShortText | None = None
     fields: Annotated[dict[str, Any], Meta(max_length=200)] = {}
@@ -66,7 +69,7 @@ class ConnectionBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class AllowedBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/connections/{name}/allowed`. Each is `HOST:PORT`, or a folder from the root."""
+    """The body of `POST /v1/connections/{name}/allowed`. Each entry is `HOST:PORT` or an absolute folder path."""
 
     add: _Destinations = ()
     remove: _Destinations = ()
@@ -80,7 +83,10 @@ class AllowedBody(Struct, frozen=True, forbid_unknown_fields=True):
     problems=(400, 503),
 )
 async def list_types(call: Call) -> AnyReply:
-    """`http` and those of packages, each with the JSON Schema of its fields; `x-secret` marks a secret."""
+    """List the connection types: `http` and those from packages.
+
+    Each has a JSON Schema for its fields, in which `x-secret` identifies a secret field.
+    """
     call.query()
     items = [
         {
@@ -104,7 +110,7 @@ async def list_types(call: Call) -> AnyReply:
     problems=(400, 503),
 )
 async def list_connections(call: Call) -> AnyReply:
-    """The tenant's connections and the named clients of nodes, by name."""
+    """List the tenant's connections and the HTTP clients configured on nodes, sorted by name."""
     params = call.query()
     limit = params.integer("limit", 100)
     request = ListConnections(call.caller.tenant, params.get("cursor", ""), limit + 1, params.get("type", ""))
@@ -121,7 +127,7 @@ async def list_connections(call: Call) -> AnyReply:
     problems=(400, 404, 409, 503),
 )
 async def get(call: Call) -> AnyReply:
-    """One of them, with who uses it and its last error."""
+    """Get a connection, with the workflows and schedules that use it and its last error."""
     call.query()
     return await _connection_reply(call)
 
@@ -156,9 +162,9 @@ async def _without_secrets(call: Call, body: bytes) -> bytes:
     redact_body=_without_secrets,
 )
 async def put(call: Call) -> AnyReply:
-    """Keep a connection, or change some of its fields.
+    """Create a connection, or change some of its fields.
 
-    A change of where it leads needs its secrets again.
+    If you change where it connects to, you must provide its secrets again.
     """
     given = await call.read(ConnectionBody)
     for _ in range(_TRIES - 1):
@@ -204,7 +210,7 @@ async def _load_stored(call: Call, given: ConnectionBody) -> edits.ExistingConne
     row="connections name",
 )
 async def delete(call: Call) -> AnyReply:
-    """Forget a connection that no workflow or schedule uses."""
+    """Delete a connection that no workflow or schedule uses."""
     force = call.query().flag("force")
     edits.check_level(call)
     await call.call_leader(DeleteConnectionMutation(call.caller.tenant, call.parameters["name"], force))
@@ -225,7 +231,10 @@ async def delete(call: Call) -> AnyReply:
     is_audited=True,
 )
 async def test(call: Call) -> AnyReply:
-    """Try it from each node that runs steps; with a body as it would be after that, which is not kept."""
+    """Test a connection from every node that runs steps.
+
+    Changes in the request body are applied for the test, but are not saved.
+    """
     given, name = await call.read(ConnectionBody), call.parameters["name"]
     connection, credentials = stored = await _load_stored(call, given)
     if given.type or given.fields:
@@ -258,7 +267,7 @@ async def test(call: Call) -> AnyReply:
     row="connections name",
 )
 async def allow(call: Call) -> AnyReply:
-    """Let one connection reach a private address or a folder, or no longer."""
+    """Allow a connection to reach a private address or a folder, or revoke that permission."""
     given = await call.read(AllowedBody)
     add, remove = _allowances("add", given.add), _allowances("remove", given.remove)
     edits.check_level(call)

@@ -1,4 +1,4 @@
-"""Connections on a node: it opens them for hosts and `http` steps, tests them, and knows their last errors."""
+"""The connection service of a node."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.features.integrations.connections.provider import NodeConnectionProvid
 
 
 class ConnectionService(BackgroundService):
-    """One for each node."""
+    """Provides connections to host processes and `http` steps, tests them, and tracks their last errors."""
 
     def __init__(self, node: NodeContext) -> None:
         leader_client = LeaderClient(node.calls, node.watch)

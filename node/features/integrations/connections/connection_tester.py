@@ -1,4 +1,4 @@
-"""A test of a connection from each node that runs steps. The leader asks them all; secrets travel sealed."""
+"""Tests a connection from every node that runs steps. The leader fans out; secrets are sent encrypted."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ EVERYWHERE: Final = "connections.test"
 HERE: Final = "connections.test_here"
 
 test_s_max: Final = 40.0
-"""For the test of a connection on one node, with the start of its host."""
+"""The time limit for a connection test on one node, including starting its host process."""
 tests_max: Final = 4
-"""Tests of one tenant's connections at once."""
+"""The limit on concurrent connection tests per tenant."""
 all_tests_max: Final = 16
-"""The same of all tenants."""
+"""The limit on concurrent connection tests across all tenants."""
 
 
 class ConnectionTestRequest(Struct, frozen=True, array_like=True):
-    """`pin`: of the package that has its type. `credentials`: sealed."""
+    """A connection to test. `pin` is the package that defines its type. `credentials` is encrypted."""
 
     tenant: str
     name: str
@@ -45,7 +45,7 @@ class ConnectionTestRequest(Struct, frozen=True, array_like=True):
 
 
 class ConnectionTestOutcome(Struct, frozen=True, array_like=True):
-    """On one node. `code` "": it has worked."""
+    """The result of a connection test on one node. `code` is empty on success."""
 
     node: str
     code: str
@@ -56,7 +56,7 @@ class ConnectionTestOutcome(Struct, frozen=True, array_like=True):
 
 
 class ConnectionTester:
-    """One for each node."""
+    """Runs connection tests on this node and, on the leader, distributes them to all nodes."""
 
     def __init__(
         self,
@@ -69,13 +69,13 @@ class ConnectionTester:
         self._leader_client = leader_client
         self._provider = provider
         self._errors = errors
-        self._running: list[str] = []  # their tenants
+        self._running: list[str] = []  # the tenant of each running test
         node.calls.serve(HERE, self._on_here)
         if node.coordinator is not None:
             node.calls.serve(EVERYWHERE, self._on_everywhere)
 
     async def run_on_all_nodes(self, request: ConnectionTestRequest) -> list[ConnectionTestOutcome]:
-        """By node. Raises Overloaded, Unavailable."""
+        """Return one result per node, sorted by node ID. Raises `Overloaded` or `Unavailable`."""
         wait_s = test_s_max + 15
         response = await self._leader_client.call(
             EVERYWHERE, msgpack.encode(request), patience_s=wait_s, try_s=wait_s, repeatable=True
@@ -106,7 +106,7 @@ class ConnectionTester:
 
     async def _on_here(self, caller: str, payload: bytes) -> bytes:
         request, me = msgpack.decode(payload, type=ConnectionTestRequest), self._node.node_id
-        await self._node.vault.catch_up(request.tenant)  # for its rules
+        await self._node.vault.catch_up(request.tenant)  # updates the tenant's egress policy
         try:
             decrypted = self._provider.decrypt(
                 request.tenant, request.name, request.connection, request.credentials

@@ -1,4 +1,4 @@
-"""What a caller's fields make of a connection, with its secrets sealed: to be kept, tested, or shown to who agrees."""
+"""Applies a caller's edits to a connection and encrypts its secrets, for saving, testing or approval."""
 
 from __future__ import annotations
 
@@ -29,26 +29,29 @@ from node.language.packages.descriptions import ConnectionTypeDescription, Packa
 
 
 class ConnectionTypeInfo(NamedTuple):
-    """As the newest package has it; None: it is built in."""
+    """A connection type as the newest package defines it. `package` is None for a built-in type."""
 
     described: ConnectionTypeDescription
     package: PackageDescription | None
 
 
 class ExistingConnection(NamedTuple):
-    """What the tenant has under a name."""
+    """A tenant's connection, or None if the name is unused, with its encrypted credentials."""
 
     connection: StoredConnection | None
     credentials: bytes
 
 
 def is_below_level(call: Call) -> bool:
-    """Then the leader may be of a release that knows no connections. 1: no leader has told a worker yet."""
+    """Return whether the cluster feature level is so low that the leader may not support connections.
+
+    Level 1 does not count, because it means that a worker has not heard from a leader yet.
+    """
     return 1 < call.node.level() < CONNECTIONS_LEVEL
 
 
 def check_level(call: Call) -> None:
-    """Raises Conflict."""
+    """Raise `Conflict` if the cluster feature level does not support connections."""
     if is_below_level(call):
         raise Conflict(
             f"connections need feature level {CONNECTIONS_LEVEL} of the cluster: upgrade all its members first "
@@ -57,14 +60,14 @@ def check_level(call: Call) -> None:
 
 
 async def connection_types(call: Call) -> dict[str, ConnectionTypeInfo]:
-    """By name."""
+    """Return all connection types, sorted by name."""
     newest = (await call.node.catalog.shelf()).newest("connections")
     found = {name: ConnectionTypeInfo(package.connections[name], package) for name, package in newest.items()}
     return dict(sorted((found | {HTTP: ConnectionTypeInfo(http_type.DESCRIPTION, None)}).items()))
 
 
 async def type_named(call: Call, name: str) -> ConnectionTypeInfo:
-    """Raises RequestInvalid."""
+    """Return the named connection type. Raises `RequestInvalid` if it is unknown."""
     types = await connection_types(call)
     if name not in types:
         what = f"no package has the type {name}" if name else "a new connection needs one"
@@ -76,7 +79,10 @@ async def type_named(call: Call, name: str) -> ConnectionTypeInfo:
 
 
 async def load_connection(call: Call) -> ExistingConnection:
-    """With every change that was acknowledged. Raises RequestInvalid for what is no name."""
+    """Return the connection named in the path, including all acknowledged changes.
+
+    Raises `RequestInvalid` if the name is invalid.
+    """
     tenant, name = call.caller.tenant, call.parameters["name"]
     if not CONNECTION_NAME.fullmatch(name):
         raise validation_error(
@@ -92,7 +98,7 @@ async def load_connection(call: Call) -> ExistingConnection:
 async def apply_edit(
     call: Call, stored: ExistingConnection, type: str | None, fields: Mapping[str, Any]
 ) -> EditedConnection:
-    """Raises RequestInvalid."""
+    """Merge the fields into the stored connection and validate the result. Raises `RequestInvalid`."""
     type = type or (stored.connection.type if stored.connection is not None else "")
     return merge_fields(
         type, (await type_named(call, type)).described.schema, fields, stored.connection, new_stamp()
@@ -100,7 +106,7 @@ async def apply_edit(
 
 
 def encrypted_credentials(call: Call, stored: ExistingConnection, form: EditedConnection) -> bytes:
-    """Sealed. Raises RequestInvalid, KeyMissing."""
+    """Return the connection's new and retained secrets, encrypted. Raises `RequestInvalid` or `KeyMissing`."""
     tenant, name, vault = call.caller.tenant, call.parameters["name"], call.node.vault
     names, values = form.connection.secrets, form.secrets
     if not names:
@@ -115,5 +121,5 @@ def encrypted_credentials(call: Call, stored: ExistingConnection, form: EditedCo
 
 
 def new_stamp() -> str:
-    """See `Connection.stamp`."""
+    """Return a new random value for `StoredConnection.stamp`."""
     return secrets.token_hex(8)

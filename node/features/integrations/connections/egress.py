@@ -1,7 +1,7 @@
-"""What a connection may reach from this node: what `http` steps may, and what an admin has allowed for it.
+"""The egress policy of connections: whatever `http` steps may reach, plus an allowlist set by an admin.
 
-An allowance opens one private or loopback `host:port`, or one folder. It never opens link-local or metadata addresses,
-names outside `allowed_domains`, or the files of the node, its programs and the system.
+An allowlist entry permits one private or loopback `host:port`, or one folder. It never permits link-local or metadata
+addresses, names outside `allowed_domains`, or the files of the node, its programs and the system.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _SYSTEM_FOLDERS: Final = (
 
 
 class DestinationNotAllowed(HostFailed):
-    """`allow`: what an admin would have to; "": nothing would help."""
+    """A connection may not reach a destination. `allow` is the allowlist entry that would permit it, if any."""
 
     def __init__(
         self, connection: DecryptedConnection, destination: str, why: str, *, field: str, allow: str = ""
@@ -52,18 +52,18 @@ class DestinationNotAllowed(HostFailed):
 
 
 class ConnectionEgressPolicy:
-    """Both methods raise HostFailed."""
+    """Checks the hosts and paths that connections use. Both checks raise `HostFailed`."""
 
     def __init__(
         self, rules: Settings, node_paths: Iterable[str], lookup: resolver.AddressLookup = lookup_for_steps
     ) -> None:
-        """`own`: files and folders of the node."""
+        """Create the policy. `node_paths` lists the node's own files and folders, which are never accessible."""
         self._rules = rules
         self._node_paths = tuple(node_paths)
         self._lookup = lookup
 
     async def addresses(self, connection: DecryptedConnection, host: str, port: int) -> list[str]:
-        """All of the host, each checked."""
+        """Resolve the host, check each of its IP addresses, and return them."""
         field = _field_with(connection, host)
         try:
             place = format_endpoint(host, port)
@@ -93,7 +93,7 @@ class ConnectionEgressPolicy:
         return addresses
 
     def path(self, connection: DecryptedConnection, path: str) -> str:
-        """Behind all links."""
+        """Resolve all symbolic links in the path, check the result, and return it."""
         field = _field_with(connection, path)
         if not path.startswith("/") or not path.isprintable():
             raise DestinationNotAllowed(
@@ -122,14 +122,14 @@ class ConnectionEgressPolicy:
 
 
 def allow_command_hint(connection: DecryptedConnection, destination: str) -> str:
-    """The command, for whoever may give it."""
+    """Return advice with the command that an admin runs to allow the destination."""
     whose = "" if connection.tenant == DEFAULT_TENANT else f"THAIYYAL_TENANT={connection.tenant} "
     command = f"{whose}thaiyyal-node connections allow {connection.name} {shlex.quote(destination)}"
     return f"an admin of the cluster allows it by `{command}`"
 
 
 def normalize_allowlist_entry(text: str) -> str:
-    """In its one spelling. Raises ValueError."""
+    """Validate a `HOST:PORT` or folder and return its canonical form. Raises `ValueError`."""
     if text.startswith("/"):
         folder = normalize_folder(text)
         if folder == "/" or any(is_within(folder, each) for each in _SYSTEM_FOLDERS):
@@ -148,7 +148,7 @@ def normalize_allowlist_entry(text: str) -> str:
 
 
 def _field_with(connection: DecryptedConnection, text: str) -> str:
-    """That which names a host or a path; "": a server has named it."""
+    """Return the field that contains this host or path, or "" if it came from a server instead."""
     text = text.lower()
     for name, value in connection.fields.items():
         for each in map(str, value if isinstance(value, list) else str(value).split(",")):

@@ -1,4 +1,4 @@
-"""Connections of type `http` at work: what the door gives a step, and the request that tests one."""
+"""Supplies `http` connections to steps through the access broker, and sends the request that tests one."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from node.worker.settings import WorkerSettings
 
 
 class WrongConnectionType(RequestInvalid):
-    """A step has named a connection that is not for it."""
+    """A step refers to a connection of a type that it cannot use."""
 
     code = "invalid_data"
 
 
 class HttpConnectionProvider:
-    """What the door serves to `http` steps (node/worker/http_on_demand.py)."""
+    """Handles the access broker's connection requests from `http` steps (node/worker/http_steps/lazy_client.py)."""
 
     def __init__(
         self, access_broker: AccessBroker, provider: NodeConnectionProvider, errors: ConnectionErrorTracker
@@ -40,7 +40,7 @@ class HttpConnectionProvider:
     async def client(
         self, visit: AccessSession, step: str, name: str
     ) -> tuple[str, dict[str, str], dict[str, str]]:
-        """Base URL, headers and secrets of the one that the step names. Raises ThaiyyalError."""
+        """Return the base URL, headers and secrets of the step's connection. Raises `ThaiyyalError`."""
         if name != visit.kind.http_client:
             raise StepRefused(f"step {visit.name(step)} does not name the connection {name[:100]}")
         connection = self._provider.opened(visit.tenant, name)
@@ -56,7 +56,10 @@ class HttpConnectionProvider:
         return named.base_url, dict(named.headers), secrets
 
     async def record_outcome(self, visit: AccessSession, step: str, status: str) -> None:
-        """`status` "": there was no answer. The step's own text may hold values, and is not for everybody."""
+        """Record the outcome of a step's request. An empty `status` means that there was no response.
+
+        The step's own error text is not used, because it may contain values that not everyone may see.
+        """
         if visit.client is None:
             return
         connection, destination, _ = visit.client
@@ -87,7 +90,10 @@ async def check_http_connection(
     access_broker: AccessBroker,
     worker: WorkerSettings,
 ) -> str:
-    """One GET, as a step would send it. Nothing of the answer is told but its status. Raises HostFailed."""
+    """Send one GET as a step would, and describe the result. Raises `HostFailed`.
+
+    Only the status of the response is revealed.
+    """
     from node.worker.http_steps.client import AiohttpClient
 
     if not worker.language.allow_http:
@@ -114,7 +120,7 @@ async def check_http_connection(
             )
         except (StepRefused, HostUnreachable) as error:
             if isinstance(error, AddressRefused) and format_endpoint(host, port) == own:
-                await provider.reach(connection, host, port)  # raises with what to allow
+                await provider.reach(connection, host, port)  # raises an error that names the entry to allow
             raise HostFailed(error.message, code=error.code, field="base_url") from None
 
     client = AiohttpClient(proxies=worker.proxies)

@@ -1,4 +1,4 @@
-"""The type `http`, which is built in: what a named client is, kept by a tenant. Pure."""
+"""The built-in connection type `http`: a tenant's own base URL and credentials for `http` steps. No I/O."""
 
 from __future__ import annotations
 
@@ -48,7 +48,10 @@ DESCRIPTION: Final = ConnectionTypeDescription(
 
 
 def problems_of(fields: Mapping[str, Any], retained_secrets: Collection[str]) -> Iterator[Problem]:
-    """Of fields that fit the schema. `kept`: secrets that it has beside them."""
+    """Yield the problems of fields that already match the schema.
+
+    `retained_secrets` names the stored secrets that are not in `fields`.
+    """
     try:
         host_and_port(fields["base_url"])
         request_url_of({"url": ""}, NamedClient(fields["base_url"]))
@@ -85,7 +88,7 @@ def problems_of(fields: Mapping[str, Any], retained_secrets: Collection[str]) ->
 
 
 def host_and_port(base_url: str) -> str:
-    """`host:port`. Raises ValueError."""
+    """Return the `host:port` of a base URL. Raises `ValueError`."""
     parts, (scheme, host) = urlsplit(base_url), split_url(base_url)
     if scheme not in ("http", "https") or "@" in parts.netloc or not set("?#").isdisjoint(base_url):
         raise ValueError("no base URL")
@@ -93,7 +96,7 @@ def host_and_port(base_url: str) -> str:
 
 
 def client_of(connection: DecryptedConnection) -> NamedClient:
-    """As a step uses it."""
+    """Return the base URL and headers that a step uses for this connection."""
     fields = connection.fields
     headers = {name.lower(): value for name, value in fields.get("headers", {}).items()}
     if fields.get("user") or fields.get("password"):
@@ -105,13 +108,13 @@ def client_of(connection: DecryptedConnection) -> NamedClient:
 
 
 def secrets_of(connection: DecryptedConnection) -> dict[str, str]:
-    """What is taken out of all that its requests lead to."""
+    """Return the values to redact from everything that the connection's requests produce."""
     found = {name: connection.fields[name] for name in connection.secrets}
     return found | ({"login": _basic_credentials(connection.fields)} if "password" in found else {})
 
 
 def credential_field(connection: DecryptedConnection) -> str:
-    """That which is to be corrected after a 401."""
+    """Return the field that the user should correct after a 401 response."""
     return "password" if connection.fields.get("user") or "password" in connection.secrets else "token"
 
 

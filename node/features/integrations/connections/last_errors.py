@@ -1,4 +1,7 @@
-"""The last error of each connection. Nodes remember their own and tell each leader; nothing of it is replicated."""
+"""Tracks the last error of each connection.
+
+Each node remembers its own errors and reports them to every new leader. They are not replicated.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +19,14 @@ REPORT: Final = "connections.tell"
 ERRORS: Final = "connections.errors"
 
 last_errors_max: Final = 20_000
-"""Last errors of connections that a node remembers, or a leader of all nodes; the oldest makes room."""
+"""The limit on errors that a node remembers, or a leader for all nodes. The oldest is evicted."""
 _BATCH_SIZE: Final = 500
 _PAUSE_S: Final = 1.0
 _TIMEOUT_S: Final = 5.0
 
 
 class LastConnectionError(Struct, frozen=True, array_like=True):
-    """Of the connection with this stamp. `at`: by the wall clock of its node."""
+    """An error of the connection revision with this `stamp`. `at` is the wall-clock time on its node."""
 
     stamp: str
     at: float
@@ -37,7 +40,7 @@ _Report = list[tuple[str, str, LastConnectionError | None]]
 
 
 class ConnectionErrorTracker:
-    """One for each node."""
+    """Holds this node's last connection errors and, on the leader, those of all nodes."""
 
     def __init__(self, node: NodeContext, leader_client: LeaderClient) -> None:
         self._leader_client = leader_client
@@ -53,11 +56,11 @@ class ConnectionErrorTracker:
             node.calls.serve(ERRORS, self._on_errors)
 
     def has_error(self, tenant: str, name: str) -> bool:
-        """Did its last use here fail?"""
+        """Return whether the last use of the connection on this node failed."""
         return (tenant, name) in self._own
 
     def record(self, tenant: str, name: str, error: LastConnectionError | None) -> None:
-        """None: it has worked."""
+        """Record the outcome of using a connection. None means success."""
         self._own.pop((tenant, name), None)
         if error is not None:
             if len(self._own) >= last_errors_max:
@@ -68,7 +71,7 @@ class ConnectionErrorTracker:
         self._wake.set()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Report changes to the leader until cancelled."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -76,7 +79,7 @@ class ConnectionErrorTracker:
             await asyncio.sleep(_PAUSE_S)
 
     async def report(self) -> None:
-        """What the leader does not know yet; if there is none, later."""
+        """Send a batch of unreported changes to the leader. If that fails, they are sent later."""
         async with self._report_lock:
             if keys := list(islice(self._unreported, _BATCH_SIZE)):
                 self._unreported.difference_update(keys)
@@ -88,7 +91,7 @@ class ConnectionErrorTracker:
             self._wake.set()
 
     async def newest(self, tenant: str, stamps: dict[str, str]) -> dict[str, LastConnectionError]:
-        """By name, of connections as they are now. Raises ThaiyyalError."""
+        """Return the latest errors of the connections' current revisions, by name. Raises `ThaiyyalError`."""
         return msgpack.decode(
             await self._call_leader(ERRORS, (tenant, stamps)), type=dict[str, LastConnectionError]
         )

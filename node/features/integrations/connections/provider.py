@@ -1,4 +1,6 @@
-"""Connections with their secrets, for what runs on this node. See `node.worker.hosts.terms.Connections`."""
+"""Provides decrypted connections to code on this node. Implements
+`node.worker.hosts.interfaces.ConnectionProvider`.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +25,17 @@ _TEXT_CHARS: Final = 1000
 
 @dataclass(frozen=True, slots=True)
 class StampedConnection(DecryptedConnection):
-    """`refused`: of one that is being tested, what an admin would have to allow."""
+    """A decrypted connection with the stamp of its revision.
+
+    During a connection test, `refused` records the destination that an admin would have to allow.
+    """
 
     stamp: str = ""
     refused: list[str] | None = field(default=None, compare=False)
 
 
 class NodeConnectionProvider:
-    """One for each node."""
+    """Decrypts and caches connections for one node, and checks their destinations."""
 
     def __init__(self, node: NodeContext, errors: ConnectionErrorTracker) -> None:
         self._node = node
@@ -41,12 +46,11 @@ class NodeConnectionProvider:
             *hidden_store_paths(node.worker.secret_stores.values()),
         )
         self._egress = ConnectionEgressPolicy(node.worker.language, own)
-        self._cache: dict[
-            tuple[str, str], tuple[bytes, StampedConnection]
-        ] = {}  # each with the value of its row
+        # each with the row value that it was built from
+        self._cache: dict[tuple[str, str], tuple[bytes, StampedConnection]] = {}
 
     def opened(self, tenant: str, name: str) -> StampedConnection:
-        """The same object until it changes. Raises HostFailed."""
+        """Return the decrypted connection, which is the same object until it changes. Raises `HostFailed`."""
         rows = self._node.vault.rows_of(tenant)
         row, cached = rows.get(("connection", name)), self._cache.get((tenant, name))
         if row is not None and cached is not None and cached[0] == row.value:
@@ -64,7 +68,7 @@ class NodeConnectionProvider:
     def decrypt(
         self, tenant: str, name: str, connection: StoredConnection, credentials: bytes
     ) -> StampedConnection:
-        """Also of one that is not kept. Raises HostFailed."""
+        """Decrypt a connection's credentials. The connection need not be saved. Raises `HostFailed`."""
         fields = connection.fields
         if credentials:
             try:
@@ -78,7 +82,7 @@ class NodeConnectionProvider:
         )
 
     async def reach(self, connection: DecryptedConnection, host: str, port: int) -> list[str]:
-        """Raises HostFailed."""
+        """Return the IP addresses of a host that the connection may reach. Raises `HostFailed`."""
         try:
             return await self._egress.addresses(connection, host, port)
         except DestinationNotAllowed as error:
@@ -86,7 +90,7 @@ class NodeConnectionProvider:
             raise
 
     def reach_path(self, connection: DecryptedConnection, path: str) -> str:
-        """Raises HostFailed."""
+        """Return the resolved path if the connection may access it. Raises `HostFailed`."""
         try:
             return self._egress.path(connection, path)
         except DestinationNotAllowed as error:
@@ -94,7 +98,7 @@ class NodeConnectionProvider:
             raise
 
     def tell(self, connection: DecryptedConnection, error: HostFailed | None) -> None:
-        """What is said of one that has changed since, or was never kept, does not count."""
+        """Record the outcome of using a connection, unless it has changed since or was never saved."""
         stored = connection_in(self._node.vault.rows_of(connection.tenant), connection.name)
         if (
             stored is None
@@ -113,7 +117,7 @@ class NodeConnectionProvider:
 
 
 def redact_error(connection: DecryptedConnection, error: HostFailed) -> tuple[str, str, str]:
-    """Its code, text and field, as anybody may read them."""
+    """Return the error's code, message and field, redacted so that anyone may read them."""
     return (
         redact_text(connection, error.code)[:100],
         redact_text(connection, error.message),
@@ -122,7 +126,7 @@ def redact_error(connection: DecryptedConnection, error: HostFailed) -> tuple[st
 
 
 def redact_text(connection: DecryptedConnection, text: str) -> str:
-    """Without its secrets, and short."""
+    """Remove the connection's secrets from the text and truncate it."""
     secrets = {name: connection.fields[name] for name in connection.secrets}
     return Redactor(tuple(iter_secret_parts(connection.name, secrets))).text(text)[:_TEXT_CHARS]
 

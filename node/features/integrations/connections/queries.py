@@ -1,4 +1,7 @@
-"""What is asked of the leader about connections. Steps get them as they get secrets (cluster/vault_rows.py)."""
+"""Leader queries and mutations for connections.
+
+Steps do not use these. They get connections in the same way as secrets (node/cluster/vault_rows.py).
+"""
 
 from __future__ import annotations
 
@@ -20,11 +23,14 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 users_named_max: Final = 100
-"""Workflows and schedules that are named as users of one connection; the others are counted."""
+"""The limit on workflows, and on schedules, listed as users of one connection. The rest are only counted."""
 
 
 class ConnectionUsers(Struct, array_like=True):
-    """`others`: that are too many, or not there for whoever asks."""
+    """The workflows and schedules that use a connection.
+
+    `others` counts those that exceed the limit or that the caller may not see.
+    """
 
     workflows: list[str] = []
     schedules: list[str] = []
@@ -32,7 +38,7 @@ class ConnectionUsers(Struct, array_like=True):
 
 
 class ConnectionView(Struct, frozen=True, array_like=True):
-    """Without times it is a named client in the file of some node."""
+    """A connection and its users. The times are None for a client from a node's `--http-clients` file."""
 
     name: str
     connection: StoredConnection
@@ -42,7 +48,7 @@ class ConnectionView(Struct, frozen=True, array_like=True):
 
 
 class ListConnections(Query[list[ConnectionView]], frozen=True):
-    """By name, from `first` on. `type` "": of any."""
+    """Lists connections by name, starting at `first`. An empty `type` matches all types."""
 
     method = "engine.connections"
     asked_by = "any node"
@@ -67,7 +73,7 @@ class ListConnections(Query[list[ConnectionView]], frozen=True):
 
 
 class PutConnectionMutation(Mutation[None], frozen=True, tag=340):
-    """See the command. Raises Conflict, Overloaded, RequestInvalid."""
+    """Saves a connection; see `state.PutConnection`. Raises `Conflict`, `Overloaded` or `RequestInvalid`."""
 
     asked_by = "any node"
     tenant: str
@@ -86,7 +92,7 @@ class PutConnectionMutation(Mutation[None], frozen=True, tag=340):
 
 
 class DeleteConnectionMutation(Mutation[None], frozen=True, tag=341):
-    """Raises NotFound, and without `force` Conflict while it is used."""
+    """Deletes a connection. Raises `NotFound`, or `Conflict` if it is in use and `force` is not set."""
 
     asked_by = "any node"
     tenant: str
@@ -114,7 +120,7 @@ class DeleteConnectionMutation(Mutation[None], frozen=True, tag=341):
 
 
 class AllowConnectionMutation(Mutation[None], frozen=True, tag=342):
-    """See the command. Raises NotFound, Overloaded."""
+    """Changes a connection's allowlist. Raises `NotFound` or `Overloaded`."""
 
     asked_by = "any node"
     tenant: str
@@ -129,7 +135,7 @@ class AllowConnectionMutation(Mutation[None], frozen=True, tag=342):
 
 
 def file_client_error(name: str) -> RequestInvalid:
-    """For whoever wants more of a named client than to see it."""
+    """Return the error for changing or testing a client from a node's `--http-clients` file."""
     text = f"{name} is a named client in a node's --http-clients file, and is only listed here"
     return RequestInvalid(f"{text}; change that file, or take another name", code="conflict", status=409)
 
@@ -140,7 +146,7 @@ def _reject_file_client(leader: Coordinator, tenant: str, name: str) -> None:
 
 
 def _named_clients(leader: Coordinator) -> dict[str, str]:
-    """Name -> base URL, of the nodes that are up."""
+    """Map the name of each HTTP client that is configured on a live node to its base URL."""
     capabilities = [
         each.capabilities
         for each in leader.leader.scheduler.workers.values()
@@ -150,7 +156,7 @@ def _named_clients(leader: Coordinator) -> dict[str, str]:
 
 
 async def _users_of(leader: Coordinator, tenant: str, names: Collection[str]) -> dict[str, ConnectionUsers]:
-    """Of a workflow count its newest version and those that a label points to."""
+    """Return the users of each connection. Only a workflow's newest and labelled versions count."""
     cluster_state, found = leader.state, {name: ConnectionUsers() for name in names}
 
     def add(users: ConnectionUsers, to: list[str], name: str, workflow_id: str) -> None:

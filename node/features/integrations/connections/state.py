@@ -1,6 +1,6 @@
-"""Commands that change connections. Their rows are the vault's (node/coordinator/state/connections.py).
+"""Commands that change connections. Their rows are in the vault (node/coordinator/state/resources/connections.py).
 
-The bounds here decide inside `apply`: another number is another rule.
+These limits are enforced inside `apply`, so changing one changes the replicated state machine.
 """
 
 from __future__ import annotations
@@ -17,18 +17,20 @@ from node.coordinator.state.resources.vault import VaultRow
 from node.coordinator.state.tables import encode
 
 kept_connections_max: Final = 10_000
-"""Of all tenants."""
+"""The limit on connections across all tenants."""
 tenant_connections_bytes_max: Final = 16 * 1024 * 1024
-"""Of all connections of a tenant: a worker gets them in one message."""
+"""The limit on the total size of a tenant's connections, which a worker receives in one message."""
 all_connections_bytes_max: Final = 128 * 1024 * 1024
-"""Of all tenants: they are in memory on every voter."""
+"""The limit on the total size of all connections, which every voter holds in memory."""
 allowed_max: Final = 64
-"""Addresses and folders that are allowed for one connection."""
+"""The limit on allowlist entries per connection."""
 
 
 class PutConnection(Command, frozen=True, tag=340):
-    """Keep one in the place of that with the stamp `instead_of`; "": of none. `credentials`: sealed; None: those that
-    it has. `changed`: names of fields."""
+    """Saves a connection, replacing the one with the stamp `instead_of`, or creating it if that is "".
+
+    `credentials` is encrypted, or None to retain the stored ones. `changed` names the fields that changed.
+    """
 
     feature_level = CONNECTIONS_LEVEL
     tenant: str
@@ -41,7 +43,7 @@ class PutConnection(Command, frozen=True, tag=340):
     def apply(self, context: ApplyContext) -> None:
         vault = context.state.vault
         existing = connection_in(vault.of_tenant(self.tenant), self.name)
-        if existing is not None and existing.stamp == self.connection.stamp:  # a repetition
+        if existing is not None and existing.stamp == self.connection.stamp:  # a retry
             return
         if self.instead_of != (existing.stamp if existing is not None else ""):
             raise Refusal("conflict", f"the connection {self.name} was changed by somebody else; try again")
@@ -59,7 +61,7 @@ class PutConnection(Command, frozen=True, tag=340):
 
 
 class DeleteConnection(Command, frozen=True, tag=341):
-    """With its credentials, and what was allowed for it."""
+    """Deletes a connection with its credentials and allowlist."""
 
     feature_level = CONNECTIONS_LEVEL
     tenant: str
@@ -74,7 +76,7 @@ class DeleteConnection(Command, frozen=True, tag=341):
 
 
 class AllowConnection(Command, frozen=True, tag=342):
-    """Change what it may reach beyond the rules of nodes."""
+    """Changes a connection's allowlist, which extends what the nodes' egress rules permit."""
 
     feature_level = CONNECTIONS_LEVEL
     tenant: str
@@ -99,7 +101,7 @@ class AllowConnection(Command, frozen=True, tag=342):
 
 
 def missing_connection_message(name: str) -> str:
-    """The same words wherever one is looked for."""
+    """Return the standard error message for an unknown connection."""
     return (
         f"there is no connection {name[:100]}; `thaiyyal-node connections list` shows them, `set` makes one"
     )
@@ -113,7 +115,7 @@ def _existing_connection(context: ApplyContext, tenant: str, name: str) -> Store
 
 
 def _write(context: ApplyContext, tenant: str, name: str, values: dict[str, bytes]) -> None:
-    """By kind of row; one that is empty goes."""
+    """Write the connection's rows, given by row kind, within the size limits. An empty value deletes the row."""
     vault = context.state.vault
     before = {kind: row for kind in values if (row := vault.rows.get((tenant, kind, name))) is not None}
     more = sum(map(len, values.values())) - sum(len(row.value) for row in before.values())

@@ -1,7 +1,7 @@
-"""From the fields that somebody sends, and those that are kept, to a connection. Pure; no text shows a secret.
+"""Merges submitted fields with a stored connection and validates the result. Errors never show a secret.
 
-A kept secret goes only where it went before. Which fields say where that is only a package's code knows, so all count
-that are not known to say something else.
+If a connection's destination changes, its secrets must be entered again. Only a package's code knows which fields
+determine the destination, so every field counts unless it is known not to. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from node.language.packages.schema_validation import validate_against_schema
 from node.worker.data_protection.redaction import PART_CHARS_MIN
 
 connection_bytes_max: Final = 256 * 1024
-"""Of the fields of one that are no secrets: a cloud's bundle of certificates fits."""
+"""The size limit of a connection's non-secret fields. A cloud provider's CA bundle fits."""
 credentials_bytes_max: Final = 64 * 1024
-"""Of its secret fields together."""
+"""The limit on the total size of a connection's secret fields."""
 
 _NON_DESTINATION_FIELDS: Final = frozenset(
     (
@@ -49,7 +49,11 @@ _LOGIN_IN_URL: Final = re.compile(r"://[^/@:\s]*:[^/@\s]+@")
 
 @dataclass(frozen=True, slots=True)
 class EditedConnection:
-    """`secrets`: those that are new; the others of `connection.secrets` are kept. `changed`: names of fields."""
+    """A connection after an edit.
+
+    `secrets` holds the new secret values; the others in `connection.secrets` are retained. `changed` names the fields
+    that changed.
+    """
 
     connection: StoredConnection
     secrets: dict[str, Any] = field(repr=False)
@@ -59,7 +63,10 @@ class EditedConnection:
 def merge_fields(
     type: str, schema: Schema, given: Mapping[str, Any], existing: StoredConnection | None, stamp: str
 ) -> EditedConnection:
-    """None takes a field away. Of another type nothing is kept. Raises RequestInvalid."""
+    """Apply the given fields to a connection and validate it. Raises `RequestInvalid`.
+
+    None removes a field. If the type changes, nothing is retained.
+    """
     if existing is None or existing.type != type:
         existing = StoredConnection(type, "{}", (), (), "")
     before, properties = existing.fields, schema.get("properties", {})
@@ -108,12 +115,12 @@ def merge_fields(
 
 
 def validation_error(*problems: Problem) -> RequestInvalid:
-    """The first one is its text."""
+    """Return an error with these problems, using the first as its message."""
     return RequestInvalid(f"{problems[0].path}: {problems[0].message}", problems=problems)
 
 
 def check_size(what: str, encoded: bytes, bytes_max: int, limit: str) -> None:
-    """Raises RequestInvalid."""
+    """Raise `RequestInvalid` if the encoded fields exceed `bytes_max`."""
     if len(encoded) > bytes_max:
         raise validation_error(
             Problem("fields", f"the {what} have {len(encoded)} bytes (limit: {limit}={bytes_max})")
@@ -121,7 +128,7 @@ def check_size(what: str, encoded: bytes, bytes_max: int, limit: str) -> None:
 
 
 def _is_secret(field_schema: Schema, root_schema: Schema) -> bool:
-    """Also one that has a secret somewhere in it."""
+    """Return whether the field is a secret or contains one at any depth."""
     parts = [part for part in walk_policy_json(field_schema) if isinstance(part, dict)]
     if any("$ref" in part for part in parts):
         parts += [part for part in walk_policy_json(root_schema.get("$defs")) if isinstance(part, dict)]

@@ -1,5 +1,8 @@
-"""Step packages: their wheels in the payload store, and an environment of each on every node.
+"""Step packages: their wheels are in the payload store, and every node unpacks an environment for each.
 
-adding.py checks and tries what comes, state.py keeps it, spreading.py has every node look, environments.py unpacks.
-What needs `packaging` or `installer` (adding, choosing, wheel_files, unpack) is imported when a package is there.
+Start with `installation.py`, which validates and test-loads an uploaded package. `state.py` records it,
+`distribution.py` tells every node to sync, and `environments.py` unpacks it.
+
+The modules that need `packaging` or `installer` (`installation`, `wheel_selection`, `wheel_files`, `unpack`) are
+imported only when there is a package.
 """

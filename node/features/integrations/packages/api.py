@@ -1,4 +1,4 @@
-"""/v1/packages, and what adding one takes: /v1/machines to know which wheels, /v1/wheels to send them."""
+"""The /v1/packages routes, plus /v1/machines to learn which wheels are needed and /v1/wheels to upload them."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ TAG_ABOUT: Final = "Steps, connections and triggers that come as wheels"
 SCHEMAS: Final = render.SCHEMAS
 
 UPLOAD_RETENTION_S: Final = 86_400.0
-"""Of a wheel that no package has."""
+"""The retention time of an uploaded wheel that no package uses."""
 _FILE: Final = r"[A-Za-z0-9][A-Za-z0-9._+!-]{0,220}\.whl"
 
 Hash = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]
@@ -44,7 +44,10 @@ Name = Annotated[str, Meta(min_length=1, max_length=200)]
 
 
 class WheelSent(Struct, frozen=True, forbid_unknown_fields=True):
-    """What `PUT /v1/wheels/{file}` has answered. `machines`: the kinds that it was resolved for, by their names."""
+    """An uploaded wheel, as returned by `PUT /v1/wheels/{file}`.
+
+    `machines` names the kinds of machine that it was resolved for.
+    """
 
     file: Annotated[str, Meta(pattern=rf"^{_FILE}$(?!\n)")]
     payload: Hash
@@ -54,7 +57,11 @@ class WheelSent(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PackageBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/packages`. `name`: where several wheels have steps. `partial`: also if some members have no build."""
+    """The body of `POST /v1/packages`.
+
+    `name` selects the package if several wheels define steps. `partial` adds the package even if some nodes have no
+    compatible build.
+    """
 
     wheels: Annotated[list[WheelSent], Meta(min_length=1, max_length=wheels_max)]
     name: Name | None = None
@@ -71,7 +78,7 @@ class PackageBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource="Some",
 )
 async def list_packages(call: Call) -> AnyReply:
-    """A row for each version: in order of names, the newest first."""
+    """List all package versions, sorted by name and then newest first."""
     given, catalog = call.query(), call.node.catalog
     cursor = given.get("cursor") or "0"
     if not re.fullmatch("[0-9]{1,6}", cursor):
@@ -94,7 +101,10 @@ async def list_packages(call: Call) -> AnyReply:
     resource="Some",
 )
 async def get_package(call: Call) -> AnyReply:
-    """`NAME==VERSION`, or the newest of a name: what is in it, which nodes have it, and what needs it."""
+    """Get a package's contents, its state on each node, and what depends on it.
+
+    The name is `NAME==VERSION`, or `NAME` for the newest version.
+    """
     return Reply(as_json(await _package_details(call, (await _matching_pins(call))[0])))
 
 
@@ -108,7 +118,10 @@ async def get_package(call: Call) -> AnyReply:
     is_node_local=True,
 )
 async def add_package(call: Call) -> AnyReply:
-    """Try uploaded wheels, and give them to every node. A version that is there gets those for further machines."""
+    """Add a package from uploaded wheels, test-load it, and distribute it to every node.
+
+    For an existing version, this adds wheels for further kinds of machine.
+    """
     from node.features.integrations.packages.installation import install_package
 
     body, service = await call.read(PackageBody), call.node.service(PackageService)
@@ -130,7 +143,7 @@ async def add_package(call: Call) -> AnyReply:
     row="packages name",
 )
 async def remove_package(call: Call) -> AnyReply:
-    """Remove a version that nothing needs: `NAME==VERSION`, or the only one of a name."""
+    """Remove an unused package version: `NAME==VERSION`, or `NAME` if it has only one version."""
     pins = await _matching_pins(call)
     if len(pins) > 1:
         raise Conflict(f"there are several versions; say which one: {', '.join(pins[:10])}")
@@ -147,7 +160,7 @@ async def remove_package(call: Call) -> AnyReply:
     is_dry_run=True,
 )
 async def list_machines(call: Call) -> AnyReply:
-    """The Pythons and processors among the members, with the tags of the wheels that each kind takes."""
+    """List the Python versions and platforms in the cluster, with the wheel tags that each accepts."""
     call.query()
     service = call.node.service(PackageService)
     service.check_may_add()
@@ -177,7 +190,10 @@ async def list_machines(call: Call) -> AnyReply:
     is_audited=True,
 )
 async def put_wheel(call: Call) -> AnyReply:
-    """Store a wheel of up to 64 MiB for a day, for `POST /v1/packages`. Damaged copies of it are mended."""
+    """Upload a wheel of up to 64 MiB, for use in `POST /v1/packages` within a day.
+
+    This also repairs damaged copies of the same wheel.
+    """
     call.query()
     file, payloads = call.parameters["file"], call.node.payloads
     if not re.fullmatch(_FILE, file):
@@ -201,7 +217,7 @@ async def put_wheel(call: Call) -> AnyReply:
 
 
 async def _matching_pins(call: Call) -> list[str]:
-    """Those that the path names, the newest first. Raises NotFound."""
+    """Return the pins that match the name in the path, newest first. Raises `NotFound`."""
     call.query()
     name, has_version, version = call.parameters["name"].partition("==")
     await call.node.catalog.refresh()
@@ -229,7 +245,7 @@ async def _package_details(call: Call, pin: str) -> dict[str, Any]:
 
 
 def _canonical_version(version: str) -> str:
-    """`1.0` is `1.0.0`, as when it was added."""
+    """Normalize a version as adding a package does, so that `1.0` equals `1.0.0`."""
     from packaging.utils import canonicalize_version
 
     return canonicalize_version(version[:200])

@@ -1,4 +1,4 @@
-"""The parts of this feature on one node, and what other nodes ask of them."""
+"""The package service of a node, and its handlers for calls from other nodes."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ _RETRY_S: Final = 1.0
 
 
 class PackageService(BackgroundService):
-    """Without packages it only waits."""
+    """Owns a node's package components. It is idle while the cluster has no packages."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
@@ -41,7 +41,7 @@ class PackageService(BackgroundService):
         self._distributor = (
             PackageDistributor(node.coordinator, node.calls) if node.coordinator is not None else None
         )
-        self._changes = b""  # as the leader has counted them
+        self._changes = b""  # the leader's change counter
         node.hosts.use_packages(self.environments)
         node.catalog.unpacked = self.environments.unpacked
         node.calls.serve(FOLLOW, self._on_sync)
@@ -49,17 +49,20 @@ class PackageService(BackgroundService):
         node.calls.serve(MACHINES, self._on_machines)
 
     async def run(self) -> None:
-        """See Part."""
+        """Remove leftover environments, and distribute packages whenever this node is the leader."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._clean_up_after_restart(), name="packages of the last run")
             await (self._distributor.run() if self._distributor is not None else asyncio.Event().wait())
 
     async def close(self) -> None:
-        """See Part."""
+        """Cancel any unpacking in progress."""
         await self.environments.close()
 
     def check_may_add(self) -> None:
-        """Before anything is stored or tried. Raises RequestInvalid, Conflict, Unavailable."""
+        """Check that this node can add packages, before anything is stored or loaded.
+
+        Raises `RequestInvalid`, `Conflict` or `Unavailable`.
+        """
         if self.node.site.is_witness:
             text = "a witness runs no code, so it cannot try a package: ask another node that may vote"
             raise RequestInvalid(
@@ -74,7 +77,10 @@ class PackageService(BackgroundService):
             )
 
     async def machines(self) -> ClusterMachines:
-        """By way of the leader, which alone can call every member. Raises Unavailable."""
+        """Return the cluster's machine kinds through the leader, which alone can call every member.
+
+        Raises `Unavailable`.
+        """
         leader = await self.node.watch.wait(_CALL_TIMEOUT_S)
         try:
             response = await self.node.calls.call(leader, MACHINES, b"", timeout_s=2 * _CALL_TIMEOUT_S)
@@ -83,7 +89,10 @@ class PackageService(BackgroundService):
         return msgspec.msgpack.decode(response, type=ClusterMachines)
 
     async def _clean_up_after_restart(self) -> None:
-        """The last package may have been removed while this node was down: then no leader calls."""
+        """Sync once at startup if there are environments on disk.
+
+        If the last package was removed while this node was down, the leader will not ask it to sync.
+        """
         directory = self.folders.directory
         while directory.is_dir() and any(directory.iterdir()):
             with contextlib.suppress(ThaiyyalError):
@@ -94,7 +103,7 @@ class PackageService(BackgroundService):
     async def _sync(self) -> dict[str, str]:
         if self.node.site.is_witness:
             raise Unavailable("a witness has no packages")
-        if self.node.level() < PACKAGES_LEVEL:  # the catalog would be empty, and every folder unwanted
+        if self.node.level() < PACKAGES_LEVEL:  # the catalog would be empty, so every folder would be removed
             raise Unavailable("this node has not heard of the cluster's feature level yet")
         return await self.environments.sync()
 

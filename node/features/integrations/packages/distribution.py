@@ -1,6 +1,7 @@
-"""The leader has each node look at the packages, and notes what it has: by that tasks are handed out.
+"""Makes every node sync its packages, and records on the leader which are ready, for task assignment.
 
-It calls a node that has reported, and all after a change. In a cluster without packages it calls nobody.
+The leader calls each node when it reports in, and all nodes after a change. It makes no calls while the cluster has no
+packages.
 """
 
 from __future__ import annotations
@@ -22,14 +23,14 @@ FOLLOW: Final = "packages.follow"
 _CALL_TIMEOUT_S: Final = 30.0
 _POLL_UNPACKING_S: Final = 0.2
 _POLL_FAILED_S: Final = 5.0
-_POLL_READY_S: Final = 60.0  # somebody may have deleted its folders
+_POLL_READY_S: Final = 60.0  # its folders may have been deleted
 _REASON_CHARS_MAX: Final = 1000
 
 _decode: Final = msgspec.msgpack.Decoder(dict[str, str]).decode
 
 
 class PackageDistributor:
-    """Idle while another node leads: there are no workers then."""
+    """Polls the workers for their package state. It is idle on followers, which have no workers."""
 
     def __init__(self, coordinator: Coordinator, calls: PeerRpc) -> None:
         self._coordinator = coordinator
@@ -41,7 +42,7 @@ class PackageDistributor:
         self._scheduler.on_worker_added = self._wake.set
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Start watching each new worker, until cancelled."""
         async with asyncio.TaskGroup() as group:
             while True:
                 self._wake.clear()
@@ -52,7 +53,7 @@ class PackageDistributor:
                 await self._wake.wait()
 
     def _on_packages_changed(self) -> None:
-        """Why a node lacked something may not hold any more."""
+        """Forget the reported failures, which may no longer apply, and poll all workers again."""
         rows = self._coordinator.state.packages
         for worker, changed in self._watched.items():
             worker.packages = {
@@ -62,7 +63,7 @@ class PackageDistributor:
         self._wake.set()
 
     async def _watch_worker(self, worker: Worker) -> None:
-        """For as long as it is there, or until it knows that there are no packages."""
+        """Poll a worker until it leaves, or until it has learned that there are no packages."""
         changed = self._watched[worker]
         while self._scheduler.workers.get(worker.id) is worker:
             changed.clear()

@@ -1,4 +1,4 @@
-"""The packages of the cluster on this node: which are unpacked, which are on their way, and why others are not."""
+"""Tracks the cluster's packages on this node: which are unpacked, which are in progress, and which failed."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from node.language.packages.descriptions import PackageDescription
 
 log = logging.getLogger(__name__)
 
-_REPORT_WITHIN_S: Final = 1.0  # the leader hears after so long at the latest how things stand
+_REPORT_WITHIN_S: Final = 1.0  # the longest wait before the status is reported to the leader
 _RETRY_S_MAX: Final = 300.0
 
 
 @dataclass(slots=True)
 class _Environment:
-    revision: str = ""  # that was last worked on
-    path: Path | None = None  # that hosts were given
+    revision: str = ""  # the last one attempted
+    path: Path | None = None  # the folder given to host processes
     wheels: list[Wheel] = field(default_factory=list)
     work: asyncio.Task[None] | None = None
     problem: str = UNPACKING
@@ -36,12 +36,12 @@ class _Environment:
 
 
 class PackageEnvironments:
-    """See node.worker.hosts.terms.Packages."""
+    """Provides package environments to host processes. Implements `node.worker.hosts.interfaces.PackageProvider`."""
 
     def __init__(
         self, catalog: PackageCache, folders: PackageFolders, forget: Callable[[str], Awaitable[None]]
     ) -> None:
-        """`forget` ends the hosts of a pin."""
+        """Create the tracker. `forget` stops the host processes of a pin."""
         self._catalog = catalog
         self._folders = folders
         self._forget = forget
@@ -61,17 +61,20 @@ class PackageEnvironments:
         return environment.path
 
     def unpacked(self) -> dict[str, list[Wheel]]:
-        """By pin; a package's own wheel is the first."""
+        """Return the wheels of each ready package by pin, the package's own wheel first."""
         return {pin: each.wheels for pin, each in sorted(self._by_pin.items()) if not each.problem}
 
     def retry_now(self) -> None:
-        """Somebody has added something: what has failed may work now."""
+        """Cancel the backoff of failed packages, because a change to the packages may have fixed them."""
         for each in self._by_pin.values():
             if each.problem:
                 each.retry_at, each.problem = 0.0, UNPACKING
 
     async def sync(self) -> dict[str, str]:
-        """Come closer to what the cluster has. By pin: why this node lacks it, or "". Raises Unavailable."""
+        """Start unpacking and removing environments to match the cluster's packages.
+
+        Returns, for each pin, the reason why it is not ready, or "". Raises `Unavailable`.
+        """
         async with self._sync_lock:
             await self._catalog.refresh()
             for pin in self._by_pin.keys() - self._catalog.rows.keys():
@@ -85,21 +88,21 @@ class PackageEnvironments:
             return {pin: each.problem for pin, each in self._by_pin.items()}
 
     async def close(self) -> None:
-        """What is half unpacked goes."""
+        """Cancel any unpacking and discard partial results."""
         for each in list(self._by_pin.values()):
             await _stop(each)
 
     async def _remove_unused(self) -> None:
-        """Only when it is known of every package which folder is its own."""
+        """Remove unused folders, but only once the folder of every package is known."""
         settled = {pin: each.revision for pin, each in self._by_pin.items() if each.work is None}
         if settled == {pin: row.revision for pin, row in self._catalog.rows.items()}:
-            with contextlib.suppress(OSError):  # the next look tries again
+            with contextlib.suppress(OSError):  # the next sync tries again
                 await self._folders.remove_all_except(
                     {each.path for each in self._by_pin.values() if each.path}
                 )
 
     def _start_if_due(self, row: StoredPackage) -> _Environment:
-        """With work under way, if any is due."""
+        """Return the package's environment, after starting to unpack it if that is due."""
         each = self._by_pin.setdefault(row.described.pin, _Environment())
         if each.work is not None:
             return each

@@ -1,5 +1,8 @@
-"""`packages/` of a data directory: a folder for each environment, named by what is in it, and renamed into place when
-it is complete. Whatever else lies there is work under way, or left of a crash."""
+"""Manages `packages/` in the data directory, which has one folder per package environment.
+
+A folder is named by a hash of its content and is renamed into place once complete. Anything else there is work in
+progress or left over from a crash.
+"""
 
 from __future__ import annotations
 
@@ -22,19 +25,19 @@ from node.coordinator.state.resources.packages import Wheel
 from node.errors import StorageFull, ThaiyyalError, Unavailable
 
 unpack_s_max: Final = 600.0
-"""For unpacking and compiling one package on one node."""
+"""The time limit for unpacking and compiling one package on one node."""
 _CONCURRENCY: Final = 2
 
 
 class PackageNotUnpacked(ThaiyyalError):
-    """This node has no environment of a package; the text says why."""
+    """This node has no environment for a package. The message gives the reason."""
 
     code = "package_missing"
     definite = True
 
 
 class PackageFolders:
-    """Owner of the directory."""
+    """Creates and removes the environment folders."""
 
     def __init__(self, directory: Path, payloads: PayloadService) -> None:
         self.directory = directory
@@ -43,14 +46,14 @@ class PackageFolders:
         self._slots = asyncio.Semaphore(_CONCURRENCY)
 
     def path_of(self, wheels: Sequence[Wheel]) -> Path:
-        """The first one is the package's own."""
+        """Return the environment folder for these wheels. The package's own wheel must be first."""
         content = " ".join([sys.implementation.cache_tag, *(each.sha256 for each in wheels)])
         digest = hashlib.sha256(content.encode()).hexdigest()[:16]
         return self.directory / f"{wheels[0].name}-{wheels[0].version}-{digest}"
 
     @contextlib.contextmanager
     def reserved(self, path: Path) -> Iterator[None]:
-        """It is not removed meanwhile."""
+        """Protect the path from removal for the duration of the block."""
         self._reservations[path] += 1
         try:
             yield
@@ -59,7 +62,7 @@ class PackageFolders:
 
     @contextlib.asynccontextmanager
     async def scratch(self) -> AsyncIterator[Path]:
-        """An empty folder that is gone afterwards. Raises OSError."""
+        """Yield an empty temporary folder. Raises `OSError`."""
         path = self.directory / f".{secrets.token_hex(8)}"
         with self.reserved(path):
             path.mkdir(parents=True)
@@ -70,7 +73,10 @@ class PackageFolders:
                 await asyncio.to_thread(shutil.rmtree, path, ignore_errors=True)
 
     async def fetch(self, payload: str, path: Path) -> str:
-        """A stored wheel into a file; its SHA-256. Raises NotFound, Unavailable, StorageFull, OSError."""
+        """Copy a stored wheel to a file and return its SHA-256.
+
+        Raises `NotFound`, `Unavailable`, `StorageFull` or `OSError`.
+        """
         digest = hashlib.sha256()
         with path.open("wb") as file:
             async for chunk in self._payloads.read(bytes.fromhex(payload), CLUSTER):
@@ -81,7 +87,7 @@ class PackageFolders:
         return digest.hexdigest()
 
     async def ensure_unpacked(self, wheels: Sequence[Wheel]) -> Path:
-        """Their environment, unless it is there. Raises ThaiyyalError."""
+        """Return the environment folder of the wheels, unpacking them if needed. Raises `ThaiyyalError`."""
         path = self.path_of(wheels)
         if path.is_dir():
             return path
@@ -99,7 +105,10 @@ class PackageFolders:
         return path
 
     async def remove_all_except(self, in_use: Collection[Path]) -> None:
-        """Each loses its name first: no half of an environment ever has one. Raises OSError."""
+        """Remove all folders that are neither in use nor reserved. Raises `OSError`.
+
+        Each is moved away first, so that a partly deleted environment never has a valid name.
+        """
         found = self.directory.iterdir() if self.directory.is_dir() else ()
         if unwanted := [each for each in found if each not in in_use and each not in self._reservations]:
             async with self.scratch() as scratch:

@@ -1,5 +1,8 @@
-"""From uploaded wheels to a package of the cluster: they are read, chosen for each kind of machine, and tried in a host
-of this node. A version that is there never changes what a machine has; it only gets wheels for others."""
+"""Turns uploaded wheels into a package of the cluster.
+
+The wheels are read, selected for each kind of machine, and test-loaded in a host process on this node. Adding an
+existing version never changes the wheels that a machine already uses; it only adds wheels for other machines.
+"""
 
 from __future__ import annotations
 
@@ -36,13 +39,16 @@ if TYPE_CHECKING:
     from node.features.integrations.packages.background import PackageService
 
 unpacked_bytes_max: Final = 2 * 1024**3
-"""What the wheels that are added together unpack to."""
+"""The limit on the total unpacked size of the wheels that are added together."""
 unpacked_files_max: Final = 200_000
-"""Of the same."""
+"""The limit on the total number of files in those wheels."""
 
 
 async def install_package(call: Call, service: PackageService, body: PackageBody) -> tuple[str, bool]:
-    """(its pin, is it new?). Raises RequestInvalid, TooLarge, Conflict, StorageFull, Unavailable."""
+    """Add a package to the cluster and return (its pin, whether the version is new).
+
+    Raises `RequestInvalid`, `TooLarge`, `Conflict`, `StorageFull` or `Unavailable`.
+    """
     read = await _read_uploads(service, body.wheels)
     own = find_package_wheel(read, body.name)
     await service.node.catalog.refresh()
@@ -68,7 +74,7 @@ async def install_package(call: Call, service: PackageService, body: PackageBody
             await service.node.catalog.refresh()
     except (RequestInvalid, Conflict, TooLarge):
         with contextlib.suppress(ThaiyyalError):
-            await service.environments.sync()  # removes what was tried
+            await service.environments.sync()  # removes the environment of the test load
         raise
     return described.pin, existing is None
 
@@ -81,8 +87,10 @@ def wheels_for_machines(
     *,
     needed: set[str] | None,
 ) -> tuple[Wheel, ...]:
-    """Those that were kept, and of the others what some machine takes. `needed`: the nodes that must have a build;
-    None: all. Raises RequestInvalid, Conflict."""
+    """Return the stored wheels, plus the uploaded wheels that some machine uses.
+
+    `needed` holds the nodes that must have a compatible build, or None for all. Raises `RequestInvalid` or `Conflict`.
+    """
     pin, wheels = f"{own.name}=={own.version}", {each.file: each for each in stored}
     for each in uploaded:
         if wheels.get(each.file, each).sha256 != each.sha256:
@@ -178,7 +186,7 @@ async def _load_and_describe(service: PackageService, wheels: Sequence[Wheel]) -
 
 
 def _check_names(package: PackageDescription, step_types: Sequence[Mapping[str, Any]]) -> None:
-    """`step_types`: those of this node."""
+    """Reject an empty package, and names that clash with built-in types or this node's `step_types`."""
     if not (package.steps or package.connections or package.triggers):
         text = f"{package.pin} has no step, connection or trigger"
         raise invalid_package(

@@ -1,4 +1,4 @@
-"""Kinds of machines: what decides which wheels a node can use. Each node tells its own when it is asked."""
+"""Machine kinds: the Python and platform that decide which wheels a node can use. Nodes report their own."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from msgspec import Struct
 
 
 class MachineKind(Struct, frozen=True):
-    """`markers`: the environment of PEP 508. `tags`: of the wheels that it takes, the best first."""
+    """A Python version and platform.
+
+    `markers` is the PEP 508 environment. `tags` lists the supported wheel tags, most preferred first.
+    """
 
     platform: str
     markers: dict[str, str]
@@ -16,28 +19,28 @@ class MachineKind(Struct, frozen=True):
 
     @property
     def python(self) -> str:
-        """Its version."""
+        """The full Python version."""
         return self.markers["python_full_version"].rstrip("+")
 
     @property
     def name(self) -> str:
-        """Such as `cpython-3.12.4-manylinux_2_36_x86_64`."""
+        """The name of this kind, such as `cpython-3.12.4-manylinux_2_36_x86_64`."""
         return f"{self.markers['implementation_name']}-{self.python}-{self.platform}"
 
     def rank_of(self, file: str) -> int:
-        """Of a wheel: the less the better."""
+        """Return how well a wheel fits this machine. Lower is better."""
         from packaging.utils import parse_wheel_filename
 
         tags = set(map(str, parse_wheel_filename(file)[3]))
         return next((rank for rank, tag in enumerate(self.tags) if tag in tags), len(self.tags))
 
     def supports(self, file: str) -> bool:
-        """Is this wheel built for it?"""
+        """Return whether the wheel is compatible with this machine."""
         return self.rank_of(file) < len(self.tags)
 
 
 class ClusterMachines(Struct, frozen=True):
-    """Each kind with its members, and the members that could not be asked."""
+    """The machine kinds with their nodes. `unasked` lists the nodes that could not be reached."""
 
     kinds: list[tuple[MachineKind, list[str]]]
     unasked: list[str]
@@ -45,7 +48,7 @@ class ClusterMachines(Struct, frozen=True):
 
 @cache
 def own_machine() -> MachineKind:
-    """Blocks at the first call."""
+    """Return this node's machine kind. The first call blocks."""
     from packaging.markers import default_environment
     from packaging.tags import platform_tags, sys_tags
 

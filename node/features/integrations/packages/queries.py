@@ -1,4 +1,7 @@
-"""What is asked about packages: `/v1/packages`. A package is code that every node runs: no worker's word adds one."""
+"""Leader queries and mutations for `/v1/packages`.
+
+A package is code that every node runs, so workers may not add one.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ _DEPENDENTS_MAX: Final = 100
 
 
 class PackageNodeStatus(Struct, frozen=True):
-    """How one member stands with one package."""
+    """The state of one package on one node."""
 
     node: str
     state: Literal["ready", "unpacking", "lacking", "down"]
@@ -41,14 +44,14 @@ class PackageNodeStatus(Struct, frozen=True):
 
 
 class PackageDependents(Struct, frozen=True, array_like=True):
-    """The first ones, and how many there are."""
+    """The first dependents of a package as (tenant, kind, name), and their total number."""
 
     first: list[tuple[str, str, str]]
     total: int
 
 
 class GetPackageStatus(Query[dict[str, list[PackageNodeStatus]]], frozen=True, tag=3):
-    """By pin."""
+    """Returns the state of each pin on every node."""
 
     method = "engine.packages"
     asked_by = "any node"
@@ -62,7 +65,10 @@ class GetPackageStatus(Query[dict[str, list[PackageNodeStatus]]], frozen=True, t
 
 
 class GetPackageDependents(Query[PackageDependents], frozen=True, tag=4):
-    """All of it for whoever may remove packages; for others the workflows that they see. Raises NotFound."""
+    """Returns what depends on a package. Raises `NotFound`.
+
+    Cluster admins get everything. Other callers get only the workflows that they can see.
+    """
 
     method = "engine.packages"
     asked_by = "any node"
@@ -85,7 +91,7 @@ class GetPackageDependents(Query[PackageDependents], frozen=True, tag=4):
 
 
 class AddPackageMutation(Mutation[None], frozen=True, tag=330):
-    """It has been checked and tried. Raises Conflict."""
+    """Adds a package that has been validated and test-loaded. Raises `Conflict`."""
 
     row: StoredPackage
     replaces: str
@@ -95,7 +101,7 @@ class AddPackageMutation(Mutation[None], frozen=True, tag=330):
 
 
 class RemovePackageMutation(Mutation[None], frozen=True, tag=331):
-    """Raises NotFound, Conflict."""
+    """Removes a package version. Raises `NotFound` or `Conflict`."""
 
     asked_by = "any node"
     pin: str
@@ -112,7 +118,7 @@ class RemovePackageMutation(Mutation[None], frozen=True, tag=331):
 
 
 async def _drop_versions(leader: Coordinator, pin: str) -> None:
-    """Only if nothing else keeps the package. Raises Conflict."""
+    """Drop the old workflow versions that use the package. Raises `Conflict` if anything else needs it."""
     to_drop = versions_with(leader.state, pin)
     callers = await callers_by_number(leader, to_drop)
     if pin in leader.state.packages and (why := describe_dependents(leader.state, pin, drops_versions=True)):

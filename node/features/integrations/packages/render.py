@@ -1,4 +1,4 @@
-"""Packages as the API shows them."""
+"""Renders packages as API responses."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from node.features.integrations.packages.queries import PackageDependents, Packa
 def row_object(
     row: StoredPackage, installed: PackageCatalog, nodes: Sequence[PackageNodeStatus], caller: Caller
 ) -> dict[str, Any]:
-    """As lists have it. Who may not look at the cluster learns the names of neither its nodes nor its admins."""
+    """Render a package for a list. Node and admin names are hidden from callers who may not view the cluster."""
     if not permits(caller, Permission.CLUSTER):
         row = replace(row, added_by="an admin")
         nodes = [replace(each, node=f"#{number}") for number, each in enumerate(nodes, 1)]
@@ -43,7 +43,7 @@ def row_object(
 def details_object(
     row: StoredPackage, installed: PackageCatalog, dependents: PackageDependents
 ) -> dict[str, Any]:
-    """What one has beside that."""
+    """Render the fields that only the detail view has: description, versions, wheels, dependents and lock."""
     return {
         "described": msgspec.to_builtins(row.described),
         "versions": [each.version for each in installed.versions(row.described.name)],
@@ -60,7 +60,7 @@ def details_object(
 
 
 def lock_text(wheels: Sequence[Wheel]) -> str:
-    """A pylock.toml (PEP 751) for a folder that has the wheels: where they came from is kept nowhere."""
+    """Return a pylock.toml (PEP 751) for a folder that holds the wheels. Their original URLs are not stored."""
     lines = ['lock-version = "1.0"', 'created-by = "thaiyyal-node"']
     everywhere = {machine for each in wheels for machine in each.machines}
     in_order = sorted(wheels, key=lambda each: (each.name, each.version))
@@ -80,7 +80,7 @@ def lock_text(wheels: Sequence[Wheel]) -> str:
 
 
 def _marker(machine: str) -> str:
-    """Of its name."""
+    """Return the PEP 508 environment marker for the name of a machine kind."""
     _, python, platform = machine.split("-", 2)
     processor = platform.split("_", 1 if platform.startswith("linux_") else 3)[-1]
     return f"(python_full_version == '{python}' and platform_machine == '{processor}')"

@@ -1,4 +1,6 @@
-"""Packages come and go. Their table is below the features: node/coordinator/state/packages.py."""
+"""Commands that add and remove packages. Their table is part of the core:
+node/coordinator/state/resources/packages.py.
+"""
 
 from __future__ import annotations
 
@@ -21,15 +23,15 @@ from node.coordinator.state.state import State
 from node.tenants import name_of
 
 packages_max: Final = 200
-"""Each version counts."""
+"""The limit on packages in a cluster, counting each version separately."""
 package_bytes_max: Final = 512 * 1024 * 1024
-"""Of the wheels of one version, for all kinds of machines together."""
+"""The limit on the total size of one version's wheels, across all kinds of machine."""
 wheel_bytes_max: Final = 64 * 1024 * 1024
-"""A wheel is one payload."""
+"""The size limit of a wheel, which is stored as a single payload."""
 wheels_max: Final = 500
-"""Of one version."""
+"""The limit on wheels per version."""
 described_bytes_max: Final = 768 * 1024
-"""What one version says of its steps and wheels: it is in the memory of every node."""
+"""The size limit of one version's description of its steps and wheels, which every node holds in memory."""
 _NAMED_MAX: Final = 5
 _KIND_LABELS: Final = {"steps": "step type", "connections": "type of connection", "triggers": "trigger"}
 _REMEDIES: Final = {
@@ -45,16 +47,16 @@ _REMEDIES: Final = {
 
 
 class PackageDependent(NamedTuple):
-    """Something that cannot do without a package. `kind`: workflow, execution, schedule, connection."""
+    """A resource that depends on a package. `kind` is workflow, execution, schedule or connection."""
 
     tenant: str
     kind: str
     name: str
-    version_status: str = ""  # of the version of a workflow: labelled, newest, old
+    version_status: str = ""  # for a workflow version: labelled, newest or old
 
 
 class AddPackage(Command, frozen=True, tag=330):
-    """Keep a version, or give it more wheels. `replaces`: the revision that it has so far; "": it is new."""
+    """Adds a package version, or more wheels for one. `replaces` is its current revision, or "" if it is new."""
 
     feature_level = PACKAGES_LEVEL
     row: StoredPackage
@@ -96,7 +98,7 @@ class AddPackage(Command, frozen=True, tag=330):
 
 
 class RemovePackage(Command, frozen=True, tag=331):
-    """Forget a version that nothing needs, and the plans that were compiled with it."""
+    """Removes an unused package version and the plans that were compiled with it."""
 
     feature_level = PACKAGES_LEVEL
     pin: str
@@ -118,7 +120,7 @@ class RemovePackage(Command, frozen=True, tag=331):
 
 
 class DropVersionsWith(Command, frozen=True, tag=332):
-    """Forget the old versions of one workflow that have a package which is about to be removed."""
+    """Deletes the old versions of one workflow that use a package which is about to be removed."""
 
     feature_level = PACKAGES_LEVEL
     pin: str
@@ -145,7 +147,7 @@ class DropVersionsWith(Command, frozen=True, tag=332):
 
 
 def describe_dependents(state: State, pin: str, *, drops_versions: bool = False) -> str:
-    """What needs it, and the ways out; "": nothing does."""
+    """Describe what depends on the package and how to resolve that, or return "" if nothing does."""
     dependents = (
         each for each in dependents_of(state, pin) if not (drops_versions and each.version_status == "old")
     )
@@ -160,12 +162,12 @@ def describe_dependents(state: State, pin: str, *, drops_versions: bool = False)
 
 
 def tenant_suffix(tenant: str) -> str:
-    """For behind the name of something."""
+    """Return " of tenant NAME" to append to a name, or "" for the default tenant."""
     return f" of tenant {tenant}" if tenant != DEFAULT_TENANT else ""
 
 
 def versions_with(state: State, pin: str) -> dict[str, list[int]]:
-    """By the keys of workflows, in their order: the numbers of those that have it, the newest first."""
+    """Map each workflow key, in sorted order, to its versions that use the package, newest first."""
     plans = set(_plans_with(state, pin))
     return {
         key: numbers
@@ -179,7 +181,7 @@ def versions_with(state: State, pin: str) -> dict[str, list[int]]:
 
 
 def dependents_of(state: State, pin: str) -> Iterator[PackageDependent]:
-    """In an order that replicas share; executions come last."""
+    """Yield the package's dependents in the same order on every replica, executions last."""
     plans = {plan for plan in _plans_with(state, pin) if state.definitions[plan].references}
     for key, numbers in versions_with(state, pin).items():
         (tenant, name), protected = name_of(key), _protected_versions(state.workflows[key])
@@ -206,7 +208,7 @@ def dependents_of(state: State, pin: str) -> Iterator[PackageDependent]:
 
 
 def _protected_versions(workflow: StoredWorkflow) -> dict[int, str]:
-    """Numbers go on from the newest."""
+    """Return the versions that must remain: labelled ones, and the newest, from which numbering continues."""
     return {workflow.versions[-1].version: "newest"} | dict.fromkeys(workflow.labelled_versions(), "labelled")
 
 

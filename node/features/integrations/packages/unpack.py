@@ -1,5 +1,8 @@
-"""`python -m … FOLDER RESERVE_BYTES WHEEL…` unpacks and compiles, in a process of its own: that takes seconds of a
-processor. Nothing of the wheels runs. A line on standard error says what is wrong; the status is ENOSPC, or 2."""
+"""Unpacks and compiles wheels: `python -m … FOLDER RESERVE_BYTES WHEEL…`.
+
+This runs in a subprocess because it takes seconds of CPU time. No code from the wheels is executed. On failure it
+prints one line to stderr and exits with ENOSPC if the disk is full, or with 2.
+"""
 
 from __future__ import annotations
 
@@ -19,34 +22,34 @@ from installer.sources import WheelFile
 
 
 def unpack(folder: Path, reserve_bytes: int, wheels: Sequence[Path]) -> None:
-    """All of it is on the disk when this returns. Raises ValueError, OSError."""
+    """Install the wheels into a new folder and flush it to disk. Raises `ValueError` or `OSError`."""
     folder.mkdir()
     rest = {scheme: str(folder / ".data" / scheme) for scheme in ("scripts", "headers", "data")}
     places = {"purelib": str(folder), "platlib": str(folder), **rest}
     destination = SchemeDictionaryDestination(places, sys.executable, "posix", overwrite_existing=True)
-    for wheel in reversed(wheels):  # where two have the same file, the package's own wins
+    for wheel in reversed(wheels):  # if two wheels have the same file, the package's own wins
         try:
             with zipfile.ZipFile(wheel) as archive:
-                needed = 2 * sum(each.file_size for each in archive.infolist())  # with its bytecode
+                needed = 2 * sum(each.file_size for each in archive.infolist())  # doubled for the bytecode
                 if shutil.disk_usage(folder).free - needed < reserve_bytes:
                     raise OSError(errno.ENOSPC, f"the disk has no room for {needed} bytes more")
                 install(WheelFile(archive), destination, {"INSTALLER": b"thaiyyal-node\n"})
-        except Exception as error:  # installer has no family of errors
+        except Exception as error:  # installer's errors have no common base class
             if is_disk_full(error):
                 raise
             raise ValueError(f"{wheel.name} cannot be unpacked: {error}") from error
-    compileall.compile_dir(folder, quiet=2)  # what does not compile fails where it is imported
+    compileall.compile_dir(folder, quiet=2)  # a module that does not compile fails on import
     for path in (*folder.rglob("*"), folder):
         sync(path)
 
 
 def is_disk_full(error: Exception) -> bool:
-    """Then the wheels are not to blame."""
+    """Return whether the error is caused by a full disk or quota, not by the wheels."""
     return isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
 def sync(path: Path) -> None:
-    """A file, or the names in a folder."""
+    """Flush a file, or the entries of a directory, to disk."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)
@@ -55,7 +58,7 @@ def sync(path: Path) -> None:
 
 
 if __name__ == "__main__":
-    os.umask(0o022)  # hosts may be another user
+    os.umask(0o022)  # host processes may run as another user
     sys.pycache_prefix = None
     warnings.simplefilter("ignore")
     try:

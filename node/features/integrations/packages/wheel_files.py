@@ -1,4 +1,4 @@
-"""What a wheel says of itself, and whether it can be unpacked without harm. Nothing of it runs. Blocks."""
+"""Reads a wheel's metadata and checks that it is safe to unpack. Blocks on disk I/O, and runs no wheel code."""
 
 from __future__ import annotations
 
@@ -20,11 +20,14 @@ from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
 
 ENTRY_POINT_GROUP: Final = "thaiyyal.steps"
 _TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
-_LICENCE_CHARS_MAX: Final = 100  # of its name; some have all its text there
+_LICENCE_CHARS_MAX: Final = 100  # some wheels put the full licence text in this field
 
 
 class InspectedWheel(NamedTuple):
-    """`files` and `size`: when it is unpacked; zipfile gives no more of a file than the archive says."""
+    """A wheel's metadata, with its unpacked file count and size.
+
+    The size can be trusted, because zipfile never returns more than the archive declares.
+    """
 
     wheel: Wheel
     has_steps: bool
@@ -33,7 +36,7 @@ class InspectedWheel(NamedTuple):
 
 
 def read_wheel(path: Path, *, sha256: str, payload: str) -> InspectedWheel:
-    """Raises RequestInvalid."""
+    """Inspect a wheel file. Raises `RequestInvalid` if it is unusable."""
     try:
         with zipfile.ZipFile(path) as archive:
             return _read(path, archive, sha256, payload)
@@ -51,7 +54,10 @@ def read_wheel(path: Path, *, sha256: str, payload: str) -> InspectedWheel:
 
 
 def find_package_wheel(read: Sequence[InspectedWheel], name: str | None) -> Wheel:
-    """A wheel of the one that has steps, and is no library of another such. Raises RequestInvalid."""
+    """Return a wheel of the package that defines steps and is not a dependency of another such package.
+
+    If `name` is given, it selects the package. Raises `RequestInvalid`.
+    """
     found = [each.wheel for each in read if each.has_steps and each.wheel.name != PROVIDED_BY_HOST]
     if name is None:
         needed = {
@@ -78,7 +84,7 @@ def find_package_wheel(read: Sequence[InspectedWheel], name: str | None) -> Whee
 
 
 def invalid_package(text: str) -> RequestInvalid:
-    """A refusal of what is to be added."""
+    """Return the error that rejects an uploaded package."""
     return RequestInvalid(text, code="package_invalid")
 
 
@@ -90,10 +96,11 @@ def _read(path: Path, archive: zipfile.ZipFile, sha256: str, payload: str) -> In
     for each in entries:
         if {"", ".."} & set(each.filename.removesuffix("/").split("/")):
             raise ValueError(f"its file {each.filename[:200]!r} leads out of its folder")
+        # other methods decompress without a size limit
         if each.compress_type not in (
             zipfile.ZIP_STORED,
             zipfile.ZIP_DEFLATED,
-        ):  # others are read without a bound
+        ):
             raise ValueError("it is compressed by another method than deflate")
     folders = {top for each in entries if (top := each.filename.partition("/")[0]).endswith(".dist-info")}
     if len(folders) != 1:
@@ -128,7 +135,7 @@ def _read(path: Path, archive: zipfile.ZipFile, sha256: str, payload: str) -> In
 
 
 def _read_text(archive: zipfile.ZipFile, name: str) -> str:
-    """Empty without such a file."""
+    """Return the text of a file in the archive, or "" if it does not exist."""
     if name not in archive.NameToInfo:
         return ""
     with archive.open(name) as file:

@@ -1,7 +1,7 @@
-"""Which of some wheels make the environment of a package on a kind of machine. Pure.
+"""Selects the wheels that make up a package's environment on one kind of machine. No I/O.
 
-This follows requirements and checks them; it is no resolver, and takes back no choice. Where there are several versions
-of a library, `Wheel.machines` says which were resolved together.
+This follows and checks requirements, but it is not a resolver and never backtracks. If a library has several versions,
+`Wheel.machines` says which wheels were resolved together.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from node.errors import ThaiyyalError
 from node.features.integrations.packages.machines import MachineKind
 
 PROVIDED_BY_HOST: Final = "thaiyyal-node"
-"""Whoever requires it means the module `thaiyyal`, which a host has."""
+"""A requirement that is always met: it stands for the `thaiyyal` module, which every host process has."""
 
 _PARSE_LOCK: Final = threading.Lock()
 
 
 class NoCompatibleBuild(ThaiyyalError):
-    """The wheels do not do for a machine."""
+    """The wheels cannot satisfy the package's requirements on a machine."""
 
 
 def select_wheels(name: str, wheels: Sequence[Wheel], machine: MachineKind) -> list[Wheel]:
-    """The package's own comes first. Raises NoBuild."""
+    """Return the wheels for the machine, the package's own wheel first. Raises `NoCompatibleBuild`."""
     others = sorted({each for wheel in wheels for each in wheel.machines} - {machine.name})
     failures = []
     for preferred_machine in (machine.name, *others):
@@ -43,7 +43,10 @@ def select_wheels(name: str, wheels: Sequence[Wheel], machine: MachineKind) -> l
 
 
 def parse_requirement(text: str) -> Requirement:
-    """One thread at a time: markers are read with `ast`, which in Python 3.11 raises SystemError if two are in it."""
+    """Parse a requirement under a lock.
+
+    Markers are parsed with `ast`, which can raise `SystemError` in Python 3.11 if two threads use it at once.
+    """
     with _PARSE_LOCK:
         return Requirement(text)
 

@@ -1,1 +1,4 @@
-"""Usual times go from the tables of analytics to the leader, which tells by them when things will end."""
+"""Loads typical durations from the analytics tables into the leader, which uses them for ETAs.
+
+Read `service.py` first. `analytics_queries.py` has the SQL.
+"""

@@ -1,4 +1,4 @@
-"""The usual times of workflows, of their last executions."""
+"""The analytics query that computes typical durations from a workflow's recent executions."""
 
 from __future__ import annotations
 
@@ -24,15 +24,17 @@ from node.coordinator.prediction.step_stats import (
 )
 
 usual_rows_max: Final = 1_000_000
-"""Attempts in the executions that tell the usual times of a workflow: of long ones, fewer are read."""
-_FETCHED_MAX: Final = 40_000  # rows that one statement gives
+"""The most attempts that are read for one workflow. If its executions are long, fewer of them are read."""
+_FETCHED_MAX: Final = 40_000  # Rows returned by one statement.
 _TYPES_MAX: Final = 10
 
 
 class TaskDescriptor(Struct, frozen=True, array_like=True):
-    """Steps that go to a worker together, by their ids; it has the name of the last. `type`: of its only step, or
-    empty. `is_counted`: a loop whose items are known when it begins. `loop`: the place of the outermost one that it is
-    in; -1: none."""
+    """The IDs of the steps that are sent to a worker together. The task is named after the last step.
+
+    `type` is the step type if there is only one step, and otherwise empty. `is_counted` marks a loop whose items are
+    known when it starts. `loop` is the index of the outermost enclosing loop, or -1.
+    """
 
     steps: tuple[str, ...]
     type: str
@@ -41,7 +43,10 @@ class TaskDescriptor(Struct, frozen=True, array_like=True):
 
 
 class DurationsRequest(Struct, frozen=True, array_like=True):
-    """Of executions that have ended `since`. `with_types`: steps without times get those of their types."""
+    """A request for the durations of one workflow, from executions that ended after `since`.
+
+    If `with_types` is set, steps without history get the durations of their step type.
+    """
 
     workflow: str
     version: int | None
@@ -93,8 +98,11 @@ _OF_TYPE: Final = """
 
 
 class ReadTypicalDurations(AnalyticsQuery[list[DurationStats]], frozen=True, tag="ReadUsualTimes"):
-    """One for each that is wanted; to be asked of one tenant's rows. A version with few executions has the times of
-    all versions. Executions do not count whose end or course somebody has decided: by a cancel, a pause, a retry."""
+    """Returns the typical durations for each request. It must run on the rows of a single tenant.
+
+    A version with few executions uses the history of all versions. Executions that a user cancelled, paused or retried
+    are ignored.
+    """
 
     s_max: ClassVar[float] = 20.0
     wanted: list[DurationsRequest]
@@ -115,12 +123,13 @@ def _read_durations(tables: AnalyticsTables, request: DurationsRequest) -> Durat
     chosen = request.workflow, min(each[2] for each in ended.values()) - 1, list(ended)
     rows = *chosen, *_columns(indexes)
     inner = [(step, task.loop) for task in tasks if task.loop >= 0 for step in task.steps]
+    # The key includes the item count, because the few items that have rows in a summarized loop are not representative.
     midpoints = {
         (id, loop, items): half_at
         for id, loop, items, half_at in (
             tables.rows(_LOOP_MIDPOINTS, *chosen, *_columns(inner)) if inner else ()
         )
-    }  # by their number: of a loop that the history sums up, the items that have rows tell nothing
+    }
     visits: dict[str, list[TimedStepVisit]] = {id: [] for id in ended}
     for id, task, ready_at, ended_at, items, bytes_in in tables.rows(_VISITS, *rows):
         accepted_at = ended[id][1]
@@ -150,7 +159,7 @@ def _columns(indexes: list[tuple[str, int]]) -> tuple[list[str], list[int]]:
 def _last_executions(
     tables: AnalyticsTables, request: DurationsRequest
 ) -> dict[str, tuple[float, float, float]]:
-    """By id, the newest first: duration, when it was accepted, when it ended."""
+    """Return (duration, accepted time, end time) by execution ID, newest first."""
     count = max(min(runs_read_max, _FETCHED_MAX // len(request.tasks)), 2 * runs_min)
     for of_all_versions in (False, True):
         found = tables.rows(

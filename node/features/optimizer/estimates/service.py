@@ -1,4 +1,4 @@
-"""Fetches the usual times that the leader wants. It has no timer: while nobody asks, it waits."""
+"""Fetches typical durations when the leader needs them. There is no timer; all work is on demand."""
 
 from __future__ import annotations
 
@@ -35,17 +35,20 @@ from node.features.optimizer.estimates.analytics_queries import (
 log = logging.getLogger(__name__)
 
 usual_days_max: Final = 60
-"""Usual times are of executions that ended within so many days: a nightly workflow needs twenty nights."""
+"""The days of history that typical durations are based on. A nightly workflow needs twenty nights."""
 FRESH_S: Final = 60.0
-"""Older times are fetched anew when they are asked for; those of few executions sooner."""
+"""The age at which durations are fetched again on demand. Those based on few executions expire sooner."""
 FEW_EXECUTIONS: Final = 200
 FEW_FRESH_S: Final = 5.0
 _REFRESH_RATIO: Final = 20
 _SLOW_REFRESH_S: Final = 900.0
-"""Fewer new executions than one for every `_NEWS` that have told the times are worth a query only after so long."""
+"""The refresh interval while there is less than one new execution for every `_REFRESH_RATIO` sampled ones."""
 _BATCH_SIZE: Final = 4
 _PAUSE_FACTOR: Final = 1.0
-"""After a query, for each second that it took; and its answer stays fresh for at least `_DEAR` times as long."""
+"""The pause after a query, as a multiple of its duration.
+
+The result stays fresh for at least `_FRESHNESS_FACTOR` times that duration.
+"""
 _FRESHNESS_FACTOR: Final = 10.0
 _NO_DURATIONS: Final = DurationStats()
 
@@ -55,7 +58,10 @@ DurationsReader = Callable[
 
 
 class RecentWorkflowUsage(NamedTuple):
-    """Of one workflow, by the replicated sums: enough of its executions have begun `since`, or none before."""
+    """A workflow's usage according to the replicated totals.
+
+    Either enough executions started after `since`, or none started before it.
+    """
 
     executions: int
     attempts: int
@@ -65,19 +71,19 @@ class RecentWorkflowUsage(NamedTuple):
 def workflow_usage(
     rows: Mapping[UsageKey, UsageRow], subject: DurationKey, now: float
 ) -> RecentWorkflowUsage:
-    """Tells without a query whether the tables can know anything, and which of their days are needed."""
+    """Return the recent usage, which shows without a query whether there is data, and which days to read."""
     today = first = int(now // DAY_S)
     executions = attempts = 0
     for day in range(today, today - usual_days_max, -1):
         if (row := rows.get((day, subject.tenant, subject.workflow))) is not None:
-            if day < today - 1 and executions >= 2 * runs_read_max:  # today's may all be under way
+            if day < today - 1 and executions >= 2 * runs_read_max:  # Today's may all still be running.
                 break
             executions, attempts, first = executions + row.executions, attempts + row.attempts, day
     return RecentWorkflowUsage(executions, attempts, first * DAY_S)
 
 
 def tasks_of(program: Program) -> list[TaskDescriptor]:
-    """As the tables know them: by the ids of steps."""
+    """Describe the program's tasks by step ID, which is how the analytics tables identify them."""
     ids = program.plan.step_ids
     return [
         TaskDescriptor(
@@ -98,11 +104,11 @@ def _outermost_loop(program: Program, segment: int) -> int:
 
 
 class DurationFetcher(BackgroundService):
-    """On a node that holds the log; it has work only while that leads."""
+    """Fetches typical durations. It runs on every node that has the log, but has work only on the leader."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         return cls(
             node.coordinator, lambda query, scope: node.service(AnalyticsQueryService).run_query(query, scope)
         )
@@ -114,7 +120,7 @@ class DurationFetcher(BackgroundService):
         self._problem = ""
 
     async def run(self) -> None:
-        """See Part."""
+        """Serve the leader's requests for durations until cancelled."""
         if self._coordinator is None:
             return await super().run()
         times = self._coordinator.leader.eta.durations
@@ -123,7 +129,10 @@ class DurationFetcher(BackgroundService):
             await asyncio.sleep(min(took_s * _PAUSE_FACTOR, FRESH_S))
 
     async def fetch(self, subjects: Mapping[DurationKey, DurationDetail]) -> float:
-        """Those of one tenant; none of them is wanted afterwards. How long the tables took."""
+        """Fetch the durations for subjects of one tenant, and return how many seconds the query took.
+
+        None of the subjects is pending afterwards.
+        """
         coordinator = self._coordinator
         assert coordinator is not None, "only a leader wants any"
         times, started_at = coordinator.leader.eta.durations, coordinator.cluster_clock.now()
@@ -156,7 +165,7 @@ class DurationFetcher(BackgroundService):
         return took_s
 
     def figures(self) -> Mapping[str, Any]:
-        """See Part."""
+        """Return the metric values."""
         if self._coordinator is None:
             return {}
         times = self._coordinator.leader.eta.durations
@@ -165,7 +174,10 @@ class DurationFetcher(BackgroundService):
     def _prepare_request(
         self, coordinator: Coordinator, subject: DurationKey, use: DurationDetail, now: float
     ) -> tuple[DurationsRequest, RecentWorkflowUsage, DurationDetail] | None:
-        """None: the tables have nothing to add, and no process is started to hear that."""
+        """Return the request for a subject, or None if the tables have nothing new.
+
+        This avoids starting a query process for no benefit.
+        """
         state, times = coordinator.state, coordinator.leader.eta.durations
         definition, cached = state.definitions.get(subject.plan), times.entries.get(subject)
         if definition is None or not definition.program.segments or not coordinator.is_leading:
@@ -199,7 +211,10 @@ class DurationFetcher(BackgroundService):
 
 
 def _needs_refresh(cached: CachedDurations, used: RecentWorkflowUsage, now: float) -> bool:
-    """Enough to ask the tables again, whose process would else never rest beside a client that polls."""
+    """Return whether enough has changed to justify another query.
+
+    Without this check, a polling client would never let the query process go idle.
+    """
     then = cached.change_token
     if cached.is_partial or not isinstance(then, RecentWorkflowUsage):
         return True
@@ -211,7 +226,7 @@ def _needs_refresh(cached: CachedDurations, used: RecentWorkflowUsage, now: floa
 
 
 def _since_for_types(rows: Mapping[UsageKey, UsageRow], tenant: str, now: float) -> float | None:
-    """Yesterday, if the tenant's workflows have had enough attempts since."""
+    """Return the start of yesterday if the tenant has had enough attempts since then, and otherwise None."""
     yesterday, attempts = int(now // DAY_S) - 1, 0
     for (day, row_tenant, _), row in rows.items():
         if (
@@ -224,7 +239,7 @@ def _since_for_types(rows: Mapping[UsageKey, UsageRow], tenant: str, now: float)
 
 
 def _is_complete(response: AnalyticsResult[Any], started_at: float) -> bool:
-    """Asking again would give the same, as long as nothing more ends."""
+    """Return whether repeating the query would give the same result, unless more executions end."""
     freshness = response.freshness
     is_catching_up = any(gap.why in CATCHING_UP for gap in freshness.gaps)
     return freshness.complete_until >= started_at - 0.01 and not is_catching_up

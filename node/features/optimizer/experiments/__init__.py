@@ -1,1 +1,5 @@
-"""A suggestion is tried by an ordinary release, whose steps also wait for what the tables say of its promise."""
+"""Experiments: trying suggestions in an ordinary canary release.
+
+Each stage of the release also waits for the analytics data to support the predicted improvement. Read `monitor.py`
+first. `evaluation.py` has the statistics, and `auto_mode.py` starts experiments automatically.
+"""

@@ -1,4 +1,4 @@
-"""What is asked of the tables before a release, and during it."""
+"""The analytics queries that run before and during an experiment."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from node.features.optimizer.experiments.evaluation import QUANTILES, compare_sa
 from node.features.optimizer.rows import ExperimentMeasurement
 
 compared_executions_max: Final = 50_000
-"""Of each version. Of more, a promise is judged by a random part."""
+"""The most executions of each version that are compared. If there are more, a random sample is used."""
 RATE_WINDOW_S: Final = 7 * 86_400.0
-"""How often a workflow starts is told by so long: all days of a week."""
+"""The window for measuring a workflow's start rate. It covers every day of the week."""
 
 _TIME: Final = "sum(ran_s + queued_s + limited_s + waited_s + retried_s)"
 _WAITS_FOR_PEOPLE: Final = """
@@ -47,14 +47,14 @@ _EXECUTION_METRICS: Final = {"attempts": "attempts", "calls": "calls", "failed":
 
 
 class WorkflowTraffic(Struct, frozen=True):
-    """`executions`: of the version. `rate`: starts by `live` in a second, of any version."""
+    """The execution count of one version, and the starts per second through `live` for all versions."""
 
     executions: int
     rate: float
 
 
 class CountTraffic(AnalyticsQuery[WorkflowTraffic], frozen=True):
-    """Of what has ended since then."""
+    """Measures a workflow's traffic from the executions that ended after `since`."""
 
     s_max: ClassVar[float] = 10.0
     workflow: str
@@ -62,11 +62,11 @@ class CountTraffic(AnalyticsQuery[WorkflowTraffic], frozen=True):
     since: float
 
     def period(self) -> tuple[float, float]:
-        """See Inquiry."""
+        """Return the time range that the query reads."""
         return self.since, float("inf")
 
     def answer(self, tables: AnalyticsTables) -> WorkflowTraffic:
-        """See Inquiry."""
+        """Count the executions, and compute the start rate."""
         week = tables.now - RATE_WINDOW_S
         [(executions, starts, first)] = tables.rows(
             "SELECT count(*) FILTER (version = ?), count(*) FILTER (label = 'live' AND ended_at >= to_timestamp(?)), "
@@ -80,7 +80,7 @@ class CountTraffic(AnalyticsQuery[WorkflowTraffic], frozen=True):
 
 
 class CanaryPeriod(Struct, frozen=True):
-    """A time in which the new version had this share of the starts, above 0 and below 1."""
+    """A period in which the new version got this share of the starts, strictly between 0 and 1."""
 
     since: float
     until: float
@@ -88,10 +88,11 @@ class CanaryPeriod(Struct, frozen=True):
 
 
 class CompareVersions(AnalyticsQuery[list[ExperimentMeasurement]], frozen=True):
-    """Each of `measures`, (measure, step), of the executions that `live` has started in these stretches.
+    """Compares two versions on each (metric, step) pair, using the executions that `live` started in the periods.
 
-    Where the share was small, only a part of the old version's executions count: so both sides have the same part of
-    theirs from each stretch, and a slow night in the first step is not held against one of them."""
+    In periods with a small share, the old version's executions are sampled. Each period then has the same weight for
+    both versions, so a slow night in the first stage does not count against either.
+    """
 
     workflow: str
     old: int
@@ -100,11 +101,11 @@ class CompareVersions(AnalyticsQuery[list[ExperimentMeasurement]], frozen=True):
     measures: list[tuple[str, str]]
 
     def period(self) -> tuple[float, float]:
-        """See Inquiry."""
+        """Return the time range that the query reads."""
         return self.stretches[0].since, float("inf")
 
     def answer(self, tables: AnalyticsTables) -> list[ExperimentMeasurement]:
-        """See Inquiry."""
+        """Return one measurement for each metric."""
         return [
             compare_samples(measure, *self._values(tables, measure, step)) for measure, step in self.measures
         ]
@@ -127,7 +128,7 @@ class CompareVersions(AnalyticsQuery[list[ExperimentMeasurement]], frozen=True):
         if measure != "failed" and (step or not (is_time or measure in _EXECUTION_METRICS)):
             value = "coalesce(summed, 0)"
             joined = (
-                f"LEFT JOIN (SELECT execution_id, {_STEP_METRICS.get(measure, _TIME)} AS summed FROM steps "  # noqa: S608 - our own words
+                f"LEFT JOIN (SELECT execution_id, {_STEP_METRICS.get(measure, _TIME)} AS summed FROM steps "  # noqa: S608 - only constants
                 "WHERE workflow = ? AND execution_ended_at >= to_timestamp(?) AND ? IN ('', step) GROUP BY 1) "
                 "ON execution_id = id"
             )
@@ -135,7 +136,7 @@ class CompareVersions(AnalyticsQuery[list[ExperimentMeasurement]], frozen=True):
         if is_time:
             value, waits = f"greatest({value} - coalesce(for_people_s, 0), 0)", f", {_WAITS_FOR_PEOPLE}"
             joined += " LEFT JOIN for_people ON root = id"
-        # The median guards against slowness: what fails at once is not fast.
+        # The median detects slowdowns, so a quick failure must not count as a fast execution.
         ends = "status = 'completed'" if measure == "p50_s" else "status <> 'cancelled'"
         found = tables.rows(
             "WITH RECURSIVE sides AS (SELECT id, version, status, duration_s, attempts, calls, "  # noqa: S608

@@ -1,4 +1,4 @@
-"""`auto` tries by itself what cannot change a result, as whoever has switched it on."""
+"""Auto mode: tries suggestions that cannot change a result, on behalf of the user who turned it on."""
 
 from __future__ import annotations
 
@@ -23,11 +23,14 @@ if TYPE_CHECKING:
 log: Final = logging.getLogger(__name__)
 
 AUTO_KINDS: Final = frozenset({"retries", "timeouts", "hedging", "sizes", "placement", "concurrency"})
-"""Whatever a rule says of its own suggestion, no other kind is taken."""
+"""The only kinds that auto mode tries, even if another rule marks its suggestion as safe."""
 
 
 async def advance(leader: Coordinator, key: str, *, may_start: bool) -> None:
-    """It goes off with the rights that it has, or has the next ones tried. Raises what a proposal does."""
+    """Start the next experiment, or turn auto mode off if its user has lost access.
+
+    Raises the errors of a proposal.
+    """
     state, (tenant, id) = leader.state, name_of(key)
     row = suggestions_row(state, key)
     if row.auto is None:
@@ -47,7 +50,11 @@ async def advance(leader: Coordinator, key: str, *, may_start: bool) -> None:
 
 
 def next_round(leader: Coordinator, key: str) -> tuple[int, ...]:
-    """One round; none while people are at the workflow's labels, and none by an old look: its callers may be others."""
+    """Return the suggestion numbers to try next.
+
+    There are none while a release or a change request is open. There are also none if the analysis is old, because the
+    workflow's callers may have changed.
+    """
     state, row = leader.state, suggestions_row(leader.state, key)
     workflow = state.workflows[key]
     if (
@@ -65,7 +72,7 @@ def next_round(leader: Coordinator, key: str) -> tuple[int, ...]:
 
 def _is_eligible(leader: Coordinator, key: str, suggestion: Suggestion) -> bool:
     row, finding, now = suggestions_row(leader.state, key), suggestion.found, leader.cluster_clock.now()
-    # One that was stopped is looked at anew; if its release was refused, a day later.
+    # A stopped suggestion needs a new analysis. If its release was refused, that must be a day later.
     stopped = [
         each.at + DAY_S * (not each.version)
         for each in row.outcomes
@@ -74,7 +81,7 @@ def _is_eligible(leader: Coordinator, key: str, suggestion: Suggestion) -> bool:
     return (
         finding.kind in AUTO_KINDS
         and not finding.needs_person
-        and suggestion.version == row.seen.version  # else its rule has not seen what is around it
+        and suggestion.version == row.seen.version  # Otherwise the rule has not seen this definition.
         and not lifecycle.was_live(row, finding)
         and not track_record_of(leader.state, key).hides(finding.kind, now)
         and all(at < row.looked_at for at in stopped)
@@ -84,7 +91,7 @@ def _is_eligible(leader: Coordinator, key: str, suggestion: Suggestion) -> bool:
 
 
 def _has_change_request(leader: Coordinator, key: str) -> bool:
-    """A call that waits for an agreement would be void by another version."""
+    """Return whether the workflow has an open change request, which a new version would invalidate."""
     tenant, id = name_of(key)
     resource = str(workflow_of(id))
     return any(

@@ -1,4 +1,4 @@
-"""Whose rights a release has that begins when nobody is there: those that its caller has at that moment."""
+"""Authorizes unattended releases with the current permissions of the user who requested them."""
 
 from __future__ import annotations
 
@@ -20,12 +20,18 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 absent_s_max: Final = 30 * 86_400.0
-"""So long `auto` and suggestions that wait act for a login whose end the cluster is not told: one at an issuer, by a
-certificate, or without authentication. Then they stop, until somebody asks again."""
+"""The longest that auto mode and queued rounds act for a login whose end the cluster cannot detect.
+
+This covers SSO, certificates and unauthenticated access. Afterwards they stop until a user requests them again.
+"""
 
 
 class DelegationStatus(NamedTuple):
-    """`caller`: as they are now. None: they may not, for this reason; `is_over`: and will not."""
+    """The result of checking whether the optimizer may act for a user.
+
+    `caller` has the user's current permissions, or is None if access is denied for the reason `why`. `is_permanent`
+    means that waiting will not help.
+    """
 
     caller: Caller | None
     why: str = ""
@@ -33,7 +39,10 @@ class DelegationStatus(NamedTuple):
 
 
 def storable_caller(caller: Caller) -> Caller:
-    """Without what is of one call. A token that is above the rules for an hour is bound by them later."""
+    """Return the caller without per-request fields.
+
+    Recovery access, which bypasses policies for an hour, is reduced to normal access.
+    """
     if caller.method == RECOVERY:
         caller = replace(caller, method="token" if caller.subject.startswith("token:") else "local")
     return replace(
@@ -42,14 +51,14 @@ def storable_caller(caller: Caller) -> Caller:
 
 
 def delegation_expires_at(leader: Coordinator, caller: Caller, since: float) -> float:
-    """When nothing is done for them any more. The node's own user stays what they are."""
+    """Return when the optimizer stops acting for the caller. The node's local user never expires."""
     if (token := leader.authorizer.token_of(caller.subject)) is not None:
         return token.expires_at
     return math.inf if caller.method == "local" else since + absent_s_max
 
 
 def check_delegation(leader: Coordinator, key: str, stored: Caller, since: float) -> DelegationStatus:
-    """May they register an unsigned version of this workflow, and release it, without anybody else?"""
+    """Check whether the user may register and release an unsigned version without anyone's approval."""
     caller = leader.authorizer.refresh_caller(stored)
     if caller is None:
         return DelegationStatus(None, f"{stored.subject} is let in no more", is_permanent=True)
@@ -62,13 +71,13 @@ def check_delegation(leader: Coordinator, key: str, stored: Caller, since: float
         if verdict.answer != "yes":
             try:
                 raise_denied(caller, permission, resource, verdict)
-            except Forbidden as error:  # a rule may forbid it for some hours only
+            except Forbidden as error:  # A policy may forbid it only at certain hours.
                 return DelegationStatus(None, error.message, is_permanent=not is_barred(verdict))
     return DelegationStatus(caller)
 
 
 def check_auto_mode(leader: Coordinator, key: str, auto: AutoMode) -> DelegationStatus:
-    """Nobody logs in afresh for it, and nobody agrees."""
+    """Check whether auto mode may act. It can provide neither a fresh login nor an approval."""
     if leader.state.workflows[key].applied:
         return DelegationStatus(None, applied_from_folder_message(name_of(key)[1]), is_permanent=True)
     return check_delegation(leader, key, auto.caller, auto.since)

@@ -1,6 +1,6 @@
-"""Whether a promise is kept, by a measure of both versions over the same hours. Pure.
+"""Pure statistics that decide whether a prediction was met, by comparing both versions over the same period.
 
-It is asked again and again while a release runs, so "surely" is 99 of 100, and not the 90 of a promise.
+The test is repeated throughout a release, so it uses 99% confidence rather than the 90% of a prediction.
 """
 
 from __future__ import annotations
@@ -14,19 +14,22 @@ from node.features.optimizer.suggestion import PredictedImprovement
 
 QUANTILES: Final = {"p50_s": 0.5, "p95_s": 0.95, "p99_s": 0.99}
 REQUIRED_GAIN_SHARE: Final = 0.5
-"""A promise is kept by so much of the least gain that it names: a release meets other hours than its evidence."""
+"""The share of the smallest predicted gain that counts as success.
+
+It is below 1 because the release runs in a different period than the evidence came from.
+"""
 NEGLIGIBLE_SHARE: Final = 0.05
-"""A difference of so much of the old measure is none."""
+"""A difference of up to this fraction of the old value is ignored."""
 NEGLIGIBLE_S: Final = 0.005
 SLOWDOWN_SHARE: Final = 0.5
 SLOWDOWN_S: Final = 0.05
-"""Whatever was promised, the median execution must not surely take both so much and so many seconds longer."""
+"""Any experiment fails if the median is significantly slower by both this time and `SLOWDOWN_SHARE`."""
 SAMPLE_SIZE_MIN: Final = 10
-"""Executions of each version, below which nothing is sure."""
-_AFFECTED: Final = 5  # executions that a rare gain is expected to show in
+"""The executions that each version needs before any conclusion is drawn."""
+_AFFECTED: Final = 5  # The expected affected executions that a rare gain needs.
 _Z: Final = 2.576
 _COLD_CACHE_KINDS: Final = frozenset({"cache"})
-"""Kinds whose gain is smaller while the version gets only a share of the starts."""
+"""The suggestion kinds whose gain is smaller while the version gets only a share of the starts."""
 
 _METRIC_LABELS: Final = {
     "p50_s": "the median",
@@ -42,7 +45,7 @@ _METRIC_LABELS: Final = {
 
 
 class PredictionVerdict(NamedTuple):
-    """`outcome` "": it is not settled. `may_grow`: nothing speaks against a larger share."""
+    """The evaluation of one prediction. `outcome` is empty while undecided. `may_grow` allows a larger share."""
 
     outcome: str
     may_grow: bool
@@ -50,7 +53,10 @@ class PredictionVerdict(NamedTuple):
 
 
 def compare_samples(measure: str, old: Sequence[float], new: Sequence[float]) -> ExperimentMeasurement:
-    """Of one value for each execution. The intervals of both sides are joined as Zou and Donner (2008) do."""
+    """Compare two samples that have one value for each execution.
+
+    Their confidence intervals are combined by the method of Zou and Donner (2008).
+    """
     (a, a_low, a_high), (b, b_low, b_high) = (_interval(measure, sorted(each)) for each in (old, new))
     low, high = b - a - math.hypot(b - b_low, a_high - a), b - a + math.hypot(b_high - b, a - a_low)
     return ExperimentMeasurement(a, b, low, high, len(old), len(new))
@@ -70,7 +76,7 @@ def _interval(measure: str, values: list[float]) -> tuple[float, float, float]:
 
 
 def required_executions(prediction: PredictedImprovement, minimum: int) -> int:
-    """Executions of each version before it can be settled: enough to have met what it is about."""
+    """Return how many executions each version needs for the predicted effect to show."""
     tail = 1 - QUANTILES.get(prediction.measure, 0.0)
     share = prediction.share if 0 < prediction.share < 1 else 1.0
     return max(minimum, math.ceil(_AFFECTED / max(share, 1e-9) - 1e-6), math.ceil(3 / tail - 1e-6))
@@ -79,7 +85,10 @@ def required_executions(prediction: PredictedImprovement, minimum: int) -> int:
 def evaluate_prediction(
     kind: str, prediction: PredictedImprovement, measured: ExperimentMeasurement, *, least: int, share: float
 ) -> PredictionVerdict:
-    """`least`: the `min` of the release. `share`: of the starts, from 0 to 1, that the new version has."""
+    """Evaluate a prediction against a measurement.
+
+    `minimum` is the release's `min` setting. `share` is the new version's fraction of the starts.
+    """
     m, text = measured, measured_text(prediction.measure, prediction.step, measured)
     count, required = min(m.old_executions, m.new_executions), required_executions(prediction, least)
     negligible = max(
@@ -109,7 +118,7 @@ def evaluate_prediction(
 
 
 def slowdown_reason(median: ExperimentMeasurement, minimum: int) -> str:
-    """Why it is worse in what nobody has promised; "": it is not."""
+    """Return an explanation if the median duration got much worse, and otherwise an empty string."""
     is_known = min(median.old_executions, median.new_executions) >= max(SAMPLE_SIZE_MIN, minimum)
     if is_known and median.low > max(SLOWDOWN_SHARE * median.old, SLOWDOWN_S):
         return f"it is slower: {measured_text('p50_s', '', median)}"
@@ -117,7 +126,7 @@ def slowdown_reason(median: ExperimentMeasurement, minimum: int) -> str:
 
 
 def measured_text(measure: str, step: str, m: ExperimentMeasurement) -> str:
-    """As `p95 of quote 8.1 s -> 4.2 s, in 600 and 200 executions`."""
+    """Format a measurement, such as `p95 of quote 8.1 s -> 4.2 s, in 600 and 200 executions`."""
     unit, times = (" %", 100) if measure == "failed" else ("", 1)
     if measure in (*QUANTILES, "mean_s"):
         unit = " s"

@@ -1,6 +1,6 @@
-"""The leader sees each round through: it begins it, asks the tables of its promises, and records its end.
+"""Drives each round of an experiment on the leader: starts it, evaluates it, and records its outcome.
 
-All that it decides by is in the state and the tables. What it remembers only spares it queries.
+All decisions depend only on the state and the analytics tables. The data in memory only saves queries.
 """
 
 from __future__ import annotations
@@ -42,14 +42,17 @@ if TYPE_CHECKING:
 log: Final = logging.getLogger(__name__)
 
 REQUERY_S: Final = 300.0
-"""The tables are asked when there are a quarter more executions; with fewer more, after so long, or a step's time."""
+"""The interval between queries while the execution count has grown by less than a quarter.
+
+A shorter stage duration takes its place. More growth triggers a query at once.
+"""
 _REQUERY_GROWTH: Final = 1.25
 _RETRY_S: Final = 10.0
-_ANALYTICS_WAIT_S: Final = 60.0  # so long a release that has ended waits for the tables
+_ANALYTICS_WAIT_S: Final = 60.0  # How long an ended release waits for analytics data.
 
 
 class _LastQuery(NamedTuple):
-    """The last time that the tables were asked about a release. `judged`: its executions then."""
+    """The last analytics query for a release. `judged` is the release's execution count at that time."""
 
     release: int
     step: int
@@ -60,7 +63,7 @@ class _LastQuery(NamedTuple):
 
 
 class _Cutoff(NamedTuple):
-    """What was accepted up to `until` had ended `at` that time."""
+    """Records that all executions accepted up to `until` had ended by the time `at`."""
 
     release: int
     until: float
@@ -68,7 +71,7 @@ class _Cutoff(NamedTuple):
 
 
 class _RoundEvaluation(NamedTuple):
-    """`slowed`: see promises.py."""
+    """The results of a round so far. `slowed` comes from `slowdown_reason`."""
 
     results: dict[int, SuggestionResult]
     may_grow: bool
@@ -79,7 +82,7 @@ class _RoundEvaluation(NamedTuple):
 
 
 class ExperimentMonitor:
-    """Of one coordinator."""
+    """Monitors the experiments of one coordinator."""
 
     def __init__(self, leader: Coordinator, tables: AnalyticsQueryService, counts: Counter[str]) -> None:
         self._leader = leader
@@ -90,13 +93,13 @@ class ExperimentMonitor:
         self._failed: dict[str, tuple[float, str]] = {}
 
     def keep_only(self, keys: set[str]) -> None:
-        """Forgets the other workflows."""
+        """Drop the cached data of all other workflows."""
         for known in (self._last_queries, self._cutoffs, self._failed):
             for key in known.keys() - keys:
                 del known[key]
 
     def waits_for(self, key: str, experiment: Experiment) -> str:
-        """For people."""
+        """Return a user-facing description of what the experiment is waiting for."""
         state, now = self._leader.state, self._leader.cluster_clock.now()
         if (release := experiment_release(state.workflows[key], experiment)) is None:
             if experiment.release:
@@ -112,7 +115,7 @@ class ExperimentMonitor:
         return "its next move, which is due" if action else why
 
     async def advance(self, key: str) -> None:
-        """One step further, if that is due. Raises what the next look, or the next leader, may not meet."""
+        """Take the experiment's next action, if one is due. After an error, the next call or leader tries again."""
         state = self._leader.state
         if (experiment := suggestions_row(state, key).trying) is None:
             return
@@ -125,7 +128,7 @@ class ExperimentMonitor:
             await self._start(key, experiment)
 
     async def end(self, command: EndExperimentRound) -> None:
-        """In the name of the cluster, as the judge does."""
+        """Propose the end of a round on behalf of the cluster, as canary analysis does."""
         tenant, id = name_of(command.workflow)
         await self._leader.propose(
             command, size=len(encode(command)), caller=Caller(NODE_SUBJECT, tenant, "", "")
@@ -143,7 +146,7 @@ class ExperimentMonitor:
 
     async def _start(self, key: str, experiment: Experiment) -> None:
         leader, now = self._leader, self._leader.cluster_clock.now()
-        # What they have asked for goes on, and their login is as fresh as it was then.
+        # This continues the user's request, so the login counts as being as fresh as it was then.
         stored = replace(experiment.caller, login_at=experiment.caller.login_at + now - experiment.asked_at)
         caller, why, _ = check_delegation(leader, key, stored, experiment.asked_at)
         why = why or self._stop_reason(key, experiment)
@@ -157,9 +160,8 @@ class ExperimentMonitor:
                     await start_round(leader, key, experiment)
             except (Conflict, Forbidden, NotFound, RequestInvalid) as error:
                 why = error.message
-            except (
-                ThaiyyalError
-            ) as error:  # each attempt may be a registration, with its line in the audit log
+            # Back off, because each try may write a registration to the audit log.
+            except ThaiyyalError as error:
                 self._failed[key] = now, error.message
                 raise
             self._failed.pop(key, None)
@@ -199,7 +201,7 @@ class ExperimentMonitor:
         is_due = (
             canary_analysis.verdict_in(state, key, release, now).why == canary_analysis.WAITS_FOR_ANALYTICS
         )
-        has_all_starts = release.share == SHARE_SCALE  # a person has hurried it
+        has_all_starts = release.share == SHARE_SCALE  # A user advanced it manually.
         if not self._should_query(key, release, is_due=is_due or has_all_starts):
             return
         count = sum(each.judged for each in canary_analysis.release_tallies(state, key, release))
@@ -210,7 +212,7 @@ class ExperimentMonitor:
         self._last_queries[key] = _LastQuery(
             release.number, release.step, is_due or has_all_starts, count, now, "".join(unsettled[:1])
         )
-        # A promise has all of its time: what it brings may come late.
+        # A prediction counts as missed only at the end, because its gain may show late.
         blamed = evaluated.with_outcome(
             rows.WORSE, *([rows.BROKEN] if has_all_starts or (is_due and is_last) else [])
         )
@@ -257,7 +259,7 @@ class ExperimentMonitor:
             evaluated = await self._evaluate(key, experiment, None)
             if evaluated is None and end is not None and now < end.at + _ANALYTICS_WAIT_S:
                 return
-            # A person has brought it to its end: it stays, whatever the tables say.
+            # A user completed the release, so the version stays live whatever the data shows.
             found = evaluated.results if evaluated is not None else {}
             results = tuple(_promoted_result(number, found.get(number)) for number in experiment.rounds[0])
             by = next((each.mover.by for each in reversed(workflow.moves) if each.mover.by), "")
@@ -267,7 +269,7 @@ class ExperimentMonitor:
     async def _evaluate(
         self, key: str, experiment: Experiment, release: CanaryRelease | None
     ) -> _RoundEvaluation | None:
-        """None: the tables do not have it all yet, or do not answer."""
+        """Evaluate the round. Return None if the analytics tables lag or do not respond."""
         state, now = self._leader.state, self._leader.cluster_clock.now()
         cutoff = self._cutoffs.pop(key, None)
         if cutoff is None or cutoff.release != experiment.release:
@@ -316,7 +318,7 @@ def _evaluate_round(
     experiment: Experiment,
     share: float,
 ) -> _RoundEvaluation:
-    """`measured`: for each of them, and then the median."""
+    """Evaluate each suggestion. `measured` has one entry for each, followed by the median duration."""
     results, may_grow, minimum = {}, True, experiment.terms.judged_min
     for each, measurement in zip(suggestions, measured, strict=False):
         verdict = evaluation.evaluate_prediction(

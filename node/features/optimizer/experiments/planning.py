@@ -1,4 +1,4 @@
-"""What is said before suggestions are tried: how long it will take, and what speaks against it."""
+"""Plans an experiment: validates its settings, estimates its duration, and lists warnings."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from node.features.optimizer.suggestion import HISTORY_DAYS
 from node.tenants import name_of
 
 DEFAULT_TERMS: Final = ReleaseTerms((500, 2500, SHARE_SCALE), 900.0, 30)
-"""Of `auto`, and of whoever names none."""
+"""The release settings for auto mode, and for requests that give none."""
 
 
 def check_terms(terms: ReleaseTerms) -> None:
-    """Raises RequestInvalid."""
+    """Raise `RequestInvalid` if the release settings do not suit an experiment."""
     field = text = ""
     if len(terms.shares) < 2:
         field, text = "steps", "a promise is judged while both versions get starts: name a share below 100"
@@ -34,7 +34,7 @@ def check_terms(terms: ReleaseTerms) -> None:
 
 
 def estimate_duration_s(suggestions: Iterable[Suggestion], terms: ReleaseTerms, rate: float) -> float:
-    """One release at least, with so many starts in a second."""
+    """Return the minimum duration of one release, at `rate` starts per second."""
     if rate <= 0:
         return math.inf
     required = max(required_executions(each.found.promise, terms.judged_min) for each in suggestions)
@@ -44,7 +44,7 @@ def estimate_duration_s(suggestions: Iterable[Suggestion], terms: ReleaseTerms, 
         old_s = min(SAMPLE_SIZE_MIN, terms.judged_min) / (rate * (1 - share))
         step_s = max(terms.every_s, (terms.judged_min - new) / (rate * share), old_s)
         total, new = total + step_s, new + step_s * rate * share
-    # The old version has (1 - last) / last times as many that count.
+    # The old version gets (1 - last) / last times as many comparable executions.
     required_new = required * max(1.0, last / (1 - last))
     return total + max(terms.every_s, (required_new - new) / (rate * last)) + terms.every_s
 
@@ -52,7 +52,7 @@ def estimate_duration_s(suggestions: Iterable[Suggestion], terms: ReleaseTerms, 
 def budget_objection(
     state: State, key: str, suggestions: Sequence[Suggestion], now: float, *, or_warned: bool
 ) -> str:
-    """Why what spends more is not tried; "": nothing speaks against it."""
+    """Return why a budget blocks a suggestion that increases spending, or an empty string."""
     spending = next((each for each in suggestions if each.found.spends_more), None)
     if spending is None:
         return ""
@@ -68,7 +68,7 @@ def budget_objection(
 def warnings_of(
     state: State, key: str, rounds: Sequence[Sequence[Suggestion]], times_s: Sequence[float]
 ) -> list[str]:
-    """Nothing here keeps a person from trying."""
+    """Return the warnings for an experiment. None of them prevents a user from starting it."""
     id, found = name_of(key)[1], []
     for suggestions, each_s in zip(rounds, times_s, strict=True):
         numbers = ", ".join([str(each.number) for each in suggestions])

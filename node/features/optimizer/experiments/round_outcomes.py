@@ -1,4 +1,4 @@
-"""What the moves of a label tell of a release that tries suggestions: when both versions got starts, how it ended."""
+"""Reconstructs an experiment's release from the label history, and builds the commands that end a round."""
 
 from __future__ import annotations
 
@@ -24,14 +24,17 @@ _FINAL_ACTIONS: Final = (
 
 
 class ReleaseTimeline(NamedTuple):
-    """`end`: None while it goes on, and where that move is forgotten."""
+    """The periods in which both versions got starts, and the label move that ended the release.
+
+    `end` is None while the release is running, or if that move is no longer stored.
+    """
 
     periods: list[CanaryPeriod]
     end: LabelHistoryEntry | None
 
 
 def release_timeline(workflow: StoredWorkflow, experiment: Experiment, until: float) -> ReleaseTimeline:
-    """Nothing later than `until` is in its stretches."""
+    """Return the timeline of the experiment's release. Its periods are cut off at `until`."""
     moves = [each for each in workflow.moves if each.number > experiment.release and each.label == LIVE]
     end = next((each for each in moves if each.action in _FINAL_ACTIONS), None)
     grown = [
@@ -59,7 +62,7 @@ def end_with_outcome(
     by: str = "",
     continues: bool = False,
 ) -> EndExperimentRound:
-    """The same outcome for each of the round."""
+    """Return a command that gives every suggestion of the round the same outcome."""
     results = tuple(SuggestionResult(number, outcome, text) for number in experiment.rounds[0])
     return EndExperimentRound(key, experiment.release, results, action, by, continues)
 
@@ -67,7 +70,7 @@ def end_with_outcome(
 def end_with_blame(
     key: str, experiment: Experiment, blamed: Mapping[int, SuggestionResult]
 ) -> EndExperimentRound:
-    """It is turned back for these; the others of the round are open again."""
+    """Return a command that rolls back because of the `blamed` suggestions, and reopens the others."""
     text = f"it was tried together with suggestion {min(blamed)}, which was turned back"
     results = tuple(
         blamed.get(number) or SuggestionResult(number, rows.STOPPED, text) for number in experiment.rounds[0]
@@ -78,7 +81,10 @@ def end_with_blame(
 def end_without_blame(
     key: str, experiment: Experiment, outcome: str, text: str, action: str
 ) -> EndExperimentRound:
-    """For what tells of the version, and of no single suggestion. Several are open again, to be tried singly."""
+    """Return a command for a failure of the whole version that points to no single suggestion.
+
+    If the round has several suggestions, they are reopened to be tried separately.
+    """
     if len(experiment.rounds[0]) == 1:
         return end_with_outcome(key, experiment, outcome, text, action=action, continues=True)
     text = f"turned back together with others, and to be tried by itself: {text}"
@@ -89,7 +95,10 @@ def end_without_blame(
 def end_after_release(
     key: str, workflow: StoredWorkflow, experiment: Experiment, end: LabelHistoryEntry | None
 ) -> EndExperimentRound | None:
-    """Of a release that has ended. None: its version is live, and the tables have yet to say what it brings."""
+    """Return the command for a release that has already ended.
+
+    The result is None if the version is live but its effect has not been measured yet.
+    """
     action, by, why = ("", "", "") if end is None else (end.action, end.mover.by, end.mover.reason)
     if action == canary_analysis.ROLL_BACK:
         return end_without_blame(key, experiment, rows.CANARY_FAILED, why, "")

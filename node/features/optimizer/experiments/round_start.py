@@ -1,4 +1,4 @@
-"""A round begins as any release does, for the present caller: its version is registered and held, then released."""
+"""Starts a round like any other release: stages the patched version, and releases it as the current caller."""
 
 from __future__ import annotations
 
@@ -24,15 +24,18 @@ if TYPE_CHECKING:
 
 
 def suggestions_in(row: WorkflowSuggestions, numbers: Sequence[int]) -> list[Suggestion]:
-    """Those of them that are open, in this order."""
+    """Return the open suggestions with these numbers, in the given order."""
     return [each for each in map(row.suggestion, numbers) if each is not None]
 
 
 async def start_round(
     leader: Coordinator, key: str, experiment: Experiment, *, start_command: StartExperiment | None = None
 ) -> None:
-    """`wish`: not recorded yet; it is, once nothing stands in the way. Cut short anywhere, this can be done again: the
-    same definition is the same version. Raises what a registration and a release do."""
+    """Register and release the version for the experiment's current round.
+
+    `start_command` records a new experiment, and is proposed only after all checks pass. An interrupted call can be
+    repeated, because the same definition gives the same version. Raises the errors of a registration or a release.
+    """
     from node.features.optimizer.patches import PatchInvalid, apply_edits
 
     tenant, id = name_of(key)

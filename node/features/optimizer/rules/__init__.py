@@ -1,4 +1,7 @@
-"""A rule is a file of this folder, whose name is its kind: see rule.py."""
+"""The optimizer's rules. Read `rule.py` first.
+
+Every other module is a rule, unless its name starts with an underscore. The module name is the suggestion kind.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Of the rule `retries`: waits that are shorter than the fault lasts, or longer."""
+"""Finds retry delays that are too short or too long for the observed faults, for the `retries` rule."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ from node.features.optimizer.suggestion import RuleFinding, SetField
 from node.language.messages import RetryPolicy
 
 _JITTER: Final = 0.25
-"""With more, many a retry would still come too early."""
+"""The highest suggested jitter. With more, many retries would still come too early."""
 _FIRST_WAIT_S_MAX: Final = {1: 20.0, 2: 600.0}
-"""By the level of the language: an execution of level 1 has five minutes in all."""
+"""The longest suggested first delay, by language version. A version 1 execution has only five minutes."""
 _SIMULATED_ATTEMPTS_MAX: Final = 50
 _SIMULATED_FAULTS_MAX: Final = 300
 _LONG_WAIT_S: Final = 2.0
@@ -44,7 +44,7 @@ _INCIDENTS_MIN: Final = 3
 
 
 class _Fault(NamedTuple):
-    """From the first failure: it was still there after `least_s`, and over after `most_s`."""
+    """A fault that ended between `least_s` and `most_s` after the first failure."""
 
     least_s: float
     most_s: float
@@ -52,7 +52,7 @@ class _Fault(NamedTuple):
 
 
 class _RetryStatistics(NamedTuple):
-    """Means."""
+    """The means over all simulated faults."""
 
     retries: float
     recovered: float
@@ -60,7 +60,10 @@ class _RetryStatistics(NamedTuple):
 
 
 def is_outage(chains: Sequence[RetryChain], tasks: int) -> bool:
-    """Whether those that were not cured failed while nothing completed, and more in a row than chance explains."""
+    """Return whether the unrecovered chains look like outages.
+
+    They must have failed while nothing succeeded, with more failures in a row than chance explains.
+    """
     failed = [each for each in chains if not each.has_recovered]
     within = [
         each
@@ -76,11 +79,11 @@ def is_outage(chains: Sequence[RetryChain], tasks: int) -> bool:
 def suggest_outage_backoff(
     context: RuleContext, step: OutlineStep, retry: RetryPolicy, chains: list[RetryChain]
 ) -> RuleFinding | None:
-    """Outages, in which all attempts are used up."""
+    """Suggest delays that outlast the outages in which all attempts are used up."""
     failed = [each for each in chains if not each.has_recovered and each.next_success_s is not None]
     if count_incidents(failed) < _INCIDENTS_MIN:
         return None
-    ends: dict[float | None, float] = {}  # how long before a spell's end it was last seen
+    ends: dict[float | None, float] = {}  # The time from an incident's last failure to its end.
     for each in failed:
         gap_s = max((each.next_success_s or 0.0) - each.retry_starts_s[-1], 0.0)
         ends[each.incident] = min(ends.get(each.incident, math.inf), gap_s)
@@ -132,7 +135,7 @@ def suggest_outage_backoff(
 def suggest_longer_backoff(
     context: RuleContext, step: OutlineStep, retry: RetryPolicy, chains: list[RetryChain]
 ) -> RuleFinding | None:
-    """Early retries cure nothing, and later ones do."""
+    """Suggest a longer first delay if early retries fail and later ones succeed."""
     recovered = [each for each in chains if each.has_recovered]
     if len(recovered) < CHAINS_MIN or not _recovers_late(chains, recovered):
         return None
@@ -185,12 +188,15 @@ def suggest_longer_backoff(
 def suggest_shorter_backoff(
     context: RuleContext, step: OutlineStep, retry: RetryPolicy, chains: list[RetryChain]
 ) -> RuleFinding | None:
-    """The first retry cures, and would have done so much sooner. Later waits grow faster, to outlast as much."""
+    """Suggest a shorter first delay if the first retry would have succeeded much sooner.
+
+    The later delays grow faster, so that the retries still cover the same total time.
+    """
     first_s = _ceiling_s(retry, 1)
     if first_s < _LONG_WAIT_S or len(chains) < CHAINS_MIN:
         return None
     if sum(each.wait_s > first_s * 1.1 + 0.1 for each in chains) > 0.1 * len(chains):
-        return None  # the other side has asked for them, by Retry-After
+        return None  # The service requested these delays with Retry-After.
     shorter = (round_up(first_s / times) for times in (10, 6, 4))
     new_s, why = next(
         ((each, why) for each in shorter if (why := _short_fault_evidence(chains, each))), (0.0, "")
@@ -230,7 +236,7 @@ def suggest_shorter_backoff(
 
 
 def _short_fault_evidence(chains: Sequence[RetryChain], after_s: float) -> str:
-    """What shows that faults last no longer; "" if nothing does."""
+    """Return the evidence that faults end within `after_s`, or an empty string if there is none."""
 
     def first_retry_successes(some: Sequence[RetryChain]) -> int:
         return sum(each.has_recovered and len(each.retry_starts_s) == 1 for each in some)
@@ -267,7 +273,7 @@ def _recovers_late(chains: Sequence[RetryChain], recovered: Sequence[RetryChain]
 
 
 def _longer_policies(context: RuleContext, step: OutlineStep, retry: RetryPolicy) -> Iterator[RetryPolicy]:
-    """With ever longer first waits. The jitter of a guard cannot be set."""
+    """Yield policies with increasing first delays. A guard's jitter cannot be changed."""
     jitter = retry.jitter if context.outline.guard_of(step, "retry") else min(retry.jitter, _JITTER)
     first_s = round_up(max(_ceiling_s(retry, 1) * 2, 0.05))
     while first_s <= _FIRST_WAIT_S_MAX[context.outline.level]:
@@ -277,14 +283,14 @@ def _longer_policies(context: RuleContext, step: OutlineStep, retry: RetryPolicy
 
 
 def _match_total_delay(new: RetryPolicy, old: RetryPolicy) -> RetryPolicy:
-    """With the least multiplier by which its waits add up to those of the old one."""
+    """Return the new policy with the smallest multiplier at which its total delay reaches the old one's."""
     while _total_delay_s(new) < _total_delay_s(old) and new.multiplier < 100:
         new = replace(new, multiplier=round_up(new.multiplier * 1.15))
     return new
 
 
 def _simulate(policy: RetryPolicy, faults: Sequence[_Fault], at: float) -> _RetryStatistics:
-    """The faults under another policy. `at`: where between its two bounds each of them ends."""
+    """Simulate the faults under a policy. `at`, from 0 to 1, is where each fault ends between its bounds."""
     rng, some = random.Random(0), faults[:: -(-len(faults) // _SIMULATED_FAULTS_MAX)]  # noqa: S311
     rounds = [*some] * (_SIMULATED_FAULTS_MAX // len(some))
     retries, recovered, took_s = 0, 0, 0.0

@@ -1,4 +1,4 @@
-"""What a change would have saved a step in the past, as a promise; and figures as people read them."""
+"""Estimates from history what a change would save a step, and formats numbers for users."""
 
 from __future__ import annotations
 
@@ -10,17 +10,20 @@ from node.features.optimizer.rules.rule import RuleContext, sql_literal
 from node.features.optimizer.suggestion import OptimizerMetric, PredictedImprovement
 
 STEP_TIME_SQL: Final = "ran_s + queued_s + limited_s + waited_s + retried_s"
-"""Of a row of `steps`, as promises of seconds mean it."""
+"""The total time of a `steps` row, as predictions in seconds define it."""
 
 _SPANS: Final = 12
 _DRIFT: Final = 0.03
-"""No two weeks are more alike than that, however many executions they have."""
+"""The minimum relative variation between two periods, however many executions they have."""
 _ROUND_NUMBERS: Final = (1, 1.5, 2, 2.5, 3, 4, 5, 6, 8, 10)
 
 
 class EstimatedGain(NamedTuple):
-    """Means over all executions. `error`: the standard error of `saved`, were they independent. `spread`: that of what
-    another period will show after the change, and they need not be. `hit`: executions that gain."""
+    """The savings of a change, as means over all executions.
+
+    `error` is the standard error of `saved` if executions are independent. `spread` is the standard error of a later
+    period's value after the change, without that assumption. `affected` counts the executions that gain.
+    """
 
     before: float
     saved: float
@@ -31,17 +34,21 @@ class EstimatedGain(NamedTuple):
 
     @property
     def per_affected(self) -> float:
-        """What one saves that is hit."""
+        """The mean saving of an affected execution."""
         return self.saved * self.executions / self.affected if self.affected else 0.0
 
     def is_at_least(self, share: float) -> bool:
-        """Whether so much of the measure is saved, and something for sure."""
+        """Return whether at least this share of the metric is saved, and the saving is statistically significant."""
         return self.saved >= share * self.before and self.saved > Z_90 * self.error
 
     def to_prediction(
         self, measure: OptimizerMetric, step: str, text: str, *, certain_share: float = 1.0
     ) -> PredictedImprovement:
-        """`surely`: the share of the saving that comes true at the least. `text` is followed by whom it is for."""
+        """Return the gain as a prediction.
+
+        `certain_share` is the fraction of the saving that is realized in the worst case. The share of affected
+        executions is appended to `text`.
+        """
         after, share = self.before - self.saved, self.affected / self.executions
         margin = Z_90 * math.hypot(self.spread, _DRIFT * after)
         high = min(self.before - self.saved * certain_share + margin, self.before)
@@ -59,8 +66,10 @@ class EstimatedGain(NamedTuple):
 def estimate_gain(
     context: RuleContext, step: str, saving: str, measure: OptimizerMetric = "mean_s"
 ) -> EstimatedGain:
-    """`saving`: a SELECT of `execution_id` and `saved`. The measure is `mean_s` or `attempts` of the step, or
-    `failed`."""
+    """Estimate the gain from `saving`, a SELECT that returns `execution_id` and `saved`.
+
+    The metric is the step's `mean_s` or `attempts_filter`, or the execution's `failed`.
+    """
     versions = context.versions_of(step)
     of_row = STEP_TIME_SQL if measure == "mean_s" else "1"
     took = "(status = 'failed')" if measure == "failed" else "coalesce(took, 0)"
@@ -82,13 +91,15 @@ def estimate_gain(
     count, affected, total, saved, of_totals, mixed, of_saved = map(sum, zip(*spans, strict=True))
 
     def variance(weight: float) -> float:
-        """Of the mean of `weight * took - saved`: by executions, or by spans of time if they say more."""
+        """Return the variance of the mean of `weight * took - saved`: by execution or by period, whichever
+        is larger.
+        """
         squares = weight * weight * of_totals - 2 * weight * mixed + of_saved
         means = [(weight * row[2] - row[3]) / row[0] for row in spans]
         by_spans = _variance_of_mean(sum(means), sum(each * each for each in means), len(means))
         return max(_variance_of_mean(weight * total - saved, squares, count), by_spans)
 
-    # the range is to hold as it stands, and in proportion to what the old version takes in the same hours
+    # The range must hold both in absolute terms, and relative to the old version over the same period.
     spread = math.sqrt(2 * max(variance(1.0), variance(saved / total if total else 0.0)))
     return EstimatedGain(
         total / count,
@@ -101,31 +112,30 @@ def estimate_gain(
 
 
 def _variance_of_mean(total: float, squares: float, count: int) -> float:
-    """Of a mean."""
     return max(squares - total * total / count, 0.0) / (count - 1) / count
 
 
 def round_up(value: float) -> float:
-    """To a number that a person would write."""
+    """Round up to a number that a person would choose, such as 1.5, 25 or 800."""
     scale = 10.0 ** math.floor(math.log10(value))
     return round(next(each for each in _ROUND_NUMBERS if each * scale >= value * (1 - 1e-9)) * scale, 6)
 
 
 def format_number(value: float) -> str:
-    """With two digits that count, or all before the point."""
+    """Format a number with two significant digits, or as an integer if it has more digits."""
     return f"{value:,.0f}" if abs(value) >= 99.5 else f"{round(float(f'{value:.2g}'), 4):g}"
 
 
 def format_percent(share: float) -> str:
-    """As `0.4 %`."""
+    """Format a fraction as a percentage, such as `0.4 %`."""
     return f"{format_number(share * 100)} %"
 
 
 def format_reduction(low: float, high: float, unit: str) -> str:
-    """As `-24 to -27 s`."""
+    """Format a range of savings, such as `-24 to -27 s`."""
     return " to ".join(dict.fromkeys(f"-{format_number(each)}" for each in (low, high))) + f" {unit}"
 
 
 def duration_literal(seconds: float) -> str:
-    """As a definition has a duration."""
+    """Format seconds as a duration in the workflow language."""
     return f"{seconds:.0f}s" if seconds == int(seconds) else f"{seconds:g}s"

@@ -1,4 +1,4 @@
-"""The edges of a definition, for rules that change them: what waits for what, and which step gives the result."""
+"""Dependency analysis for rules that change edges: which steps wait for which, and which gives the result."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from node.language.v2.expressions.templates import split_template
 from node.language.v2.plan import ERROR_PORT
 
 steps_reshaped_max: Final = 500
-"""Of a workflow whose steps and edges rules change: each patch is compiled."""
+"""The most steps of a workflow that rules will restructure. The limit exists because each patch is compiled."""
 _BRANCHING_TYPES: Final = frozenset({"condition", "switch", "approval", "wait_signal"})
 _ENDS_MAX: Final = 50
 
 
 class GraphEdge(NamedTuple):
-    """An edge as it is written. `port`: empty for the unnamed one."""
+    """An edge as written in the definition. `port` is empty for the default port."""
 
     source: str
     target: str
@@ -33,7 +33,10 @@ class GraphEdge(NamedTuple):
 
 
 class DependencyGraph:
-    """`takes`: by id, of the Python steps whose function is known."""
+    """The steps and edges of a definition.
+
+    `takes` describes the inputs of the Python steps whose function is known, by step ID.
+    """
 
     def __init__(self, outline: WorkflowOutline, takes: Mapping[str, EdgeInputUsage]) -> None:
         self.outline, self.steps, self.takes = outline, outline.steps, takes
@@ -47,7 +50,7 @@ class DependencyGraph:
                 self.outgoing[graph_edge.source].append(graph_edge)
 
     def with_edits(self, edits: Sequence[DefinitionEdit]) -> DependencyGraph | None:
-        """None: the language has no room for it, as for so long an expression."""
+        """Return the graph after the edits, or None if the result is invalid, such as an overlong expression."""
         try:
             return DependencyGraph(
                 self.outline.with_payload(apply_edits(self.outline.payload, edits)), self.takes
@@ -55,18 +58,18 @@ class DependencyGraph:
         except (PatchInvalid, LoadError):
             return None
 
-    # ---- what a step sees
+    # ---- step inputs
 
     def expressions(self, id: str) -> tuple[CompiledExpression, ...]:
-        """All of its data."""
+        """Return all expressions in the step's data."""
         return tuple(getattr(self._planned[id].step.data, "expressions", ()))
 
     def referenced_steps(self, id: str) -> set[str]:
-        """The steps whose results it reads as `node.x`."""
+        """Return the steps whose results this step reads as `node.x`."""
         return {name for each in self.expressions(id) for name in each.nodes}
 
     def uses_edge_input(self, id: str) -> bool:
-        """Whether what its edges bring may make a difference to it."""
+        """Return whether the step may depend on the values of its incoming edges."""
         step, takes = self._planned[id], self.takes.get(id)
         if self.steps[id].python:
             if takes is None or takes.inputs != "none":
@@ -79,11 +82,11 @@ class DependencyGraph:
             each.begins_with_sign or (each.names | each.unfilled) - own for each in self.expressions(id)
         )
 
-    # ---- what waits for what
+    # ---- dependencies
 
     @cached_property
     def upstream(self) -> dict[str, frozenset[str]]:
-        """By id: the steps that are over when it begins, and the loops around it."""
+        """The steps that have ended when each step starts, plus its enclosing loops, by step ID."""
         plan, found = self.outline.plan, dict[str, frozenset[str]]()
         for id, step in self.steps.items():
             at = step.task_steps.index(id)
@@ -94,7 +97,7 @@ class DependencyGraph:
         return found
 
     def parallel_steps(self, ids: Sequence[str]) -> list[str]:
-        """The steps in the same loop that neither wait for one of these nor are waited for."""
+        """Return the steps in the same loop that are neither upstream nor downstream of the given steps."""
         loops, own = self.steps[ids[0]].loops, set(ids)
         waited_for = own.union(*[self.upstream[id] for id in ids])
         return [
@@ -104,7 +107,7 @@ class DependencyGraph:
         ]
 
     def with_guards(self, id: str) -> list[str] | None:
-        """It and its guards, where these stand in a row and nothing but errors leaves that before its end."""
+        """Return the step and its guards, or None unless they form a chain that only error edges leave early."""
         chain = [id]
         while any(self.steps[edge.target].type in GUARDS for edge in self.outgoing[chain[-1]]):
             onward = [edge for edge in self.outgoing[chain[-1]] if edge.port != ERROR_PORT]
@@ -116,8 +119,10 @@ class DependencyGraph:
     # ---- results
 
     def has_same_results(self, after: DependencyGraph, substitutes: Mapping[str, str]) -> bool:
-        """Whether the workflow, and each item of a loop, gives the result of the same step. `stands_for`: steps of
-        `after` that give the result of another."""
+        """Return whether the workflow and each loop body still take their result from the same step.
+
+        `substitutes` maps steps of `after` to the steps whose result they provide.
+        """
         ends = self._result_steps()
         for loop, some in after._result_steps().items():
             old, new = ends.get(loop, []), [substitutes.get(id, id) for id in some]
@@ -137,7 +142,7 @@ class DependencyGraph:
         return True
 
     def _result_steps(self) -> dict[str, list[str]]:
-        """By loop. Of these the first that has run gives the result."""
+        """Return the terminal steps by loop. In each list, the first step that ran gives the result."""
         plan, found = self.outline.plan, dict[str, list[str]]()
         for index in (*plan.terminals, *(index for body in plan.bodies for index in body.terminals)):
             step = self.steps[plan.steps[index].id]
@@ -145,7 +150,7 @@ class DependencyGraph:
         return found
 
     def _certain_successors(self, id: str) -> set[str]:
-        """The steps that have run too where this one has, and all has gone well in the end."""
+        """Return the steps that always run after this one in a successful execution."""
         found, stack = set[str](), [id]
         while stack and (edges := self.outgoing.get(stack.pop())) is not None:
             if all(edge.port != ERROR_PORT for edge in edges):
@@ -156,10 +161,10 @@ class DependencyGraph:
 
     @cached_property
     def required_ports(self) -> dict[str, frozenset[tuple[str, str]]]:
-        """By id: (step, port) of the edges that are live on every way to it."""
+        """The (step, port) pairs that are taken on every path to each step, by step ID."""
         found: dict[str, frozenset[tuple[str, str]]] = {}
         for id, step in self.steps.items():
-            is_guard = step.type in GUARDS  # a failure goes there too
+            is_guard = step.type in GUARDS  # A guard also receives failures.
             paths = [
                 found[edge.source].union([] if is_guard else [(edge.source, edge.port)])
                 for edge in self.incoming[id]
@@ -178,7 +183,7 @@ class DependencyGraph:
     # ---- edits
 
     def unused_id(self, id: str, suffix: str) -> str:
-        """For a step that serves this one; expressions can name it behind a point."""
+        """Return an unused ID for a helper of this step, which is valid in dot notation."""
         stem = re.sub(r"\W", "_", id[:60], flags=re.ASCII)
         name = f"{'_' * stem[0].isdigit()}{stem}_{suffix}"
         return next(
@@ -188,7 +193,7 @@ class DependencyGraph:
     def rerouted(
         self, edges: Iterable[GraphEdge], source: str, *, port: str | None = None
     ) -> Iterator[DefinitionEdit]:
-        """These edges leave another step, or another port. Each keeps its place among those of its target."""
+        """Yield edits that give these edges another source or port, and preserve their order at each target."""
         moved = set(edges)
         for target in sorted({edge.target for edge in moved}):
             incoming = self.incoming[target]
@@ -201,12 +206,12 @@ class DependencyGraph:
 
 
 def new_step(id: str, type: str, beside: str, **data: Any) -> AddStep:
-    """It has no edges yet."""
+    """Return an edit that adds a step without edges."""
     return AddStep(json.dumps({"id": id, "type": type, "data": data}, ensure_ascii=False), beside)
 
 
 def as_expression(value: Any) -> str | None:
-    """One that gives what this piece of data gives when its templates are filled in. None: there is none."""
+    """Return an expression that equals the data with its templates filled in, or None if there is none."""
     if isinstance(value, list | dict):
         names = [f"{json.dumps(name)}: " for name in value] if isinstance(value, dict) else [""] * len(value)
         parts = [as_expression(each) for each in (value.values() if isinstance(value, dict) else value)]

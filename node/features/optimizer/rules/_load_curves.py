@@ -1,4 +1,4 @@
-"""Of the rule `concurrency`: how long calls take, by how many of them run at once."""
+"""Measures call latency by concurrency, for the `concurrency` rule."""
 
 from __future__ import annotations
 
@@ -12,17 +12,20 @@ from node.coordinator.prediction.quantiles import interpolate
 from node.features.optimizer.rules.rule import RuleContext, RuleQueryResult, sql_list
 
 calls_read_max: Final = 100_000
-"""The newest ones."""
+"""The most calls that are read. If there are more, the newest are used."""
 
 _CALLS_MIN: Final = 5
-"""At one load."""
+"""The fewest calls that a load bucket needs."""
 _FLAT_TOLERANCE: Final = 1.25
 _NOISE_S: Final = 0.005
 
 
 class LoadBucket(NamedTuple):
-    """Calls that met `at_once` of their kind, themselves included; one had `most` for all its time, on average.
-    `per_second`: how many the service gets done meanwhile."""
+    """A group of calls that ran at a similar concurrency.
+
+    `concurrency` is their mean load, which includes the call itself. `sustained_max` is the highest load that one call
+    had on average over its duration. `per_second` is the service's throughput at this load.
+    """
 
     calls: int
     concurrency: float
@@ -33,8 +36,11 @@ class LoadBucket(NamedTuple):
 
 
 def query_loads(context: RuleContext, steps: Sequence[str], versions: Sequence[int]) -> RuleQueryResult:
-    """The calls of all executions count. A call's load is that at its beginning, if that is above its mean: the last
-    of a burst waits longest, and is nearly alone by its end."""
+    """Query the load buckets of the steps, counting the calls of all executions together.
+
+    A call's load is its mean concurrency, or the concurrency at its start if that is higher. The last call of a burst
+    waits longest, although it is nearly alone by its end.
+    """
     return context.query(f"""\
 WITH calls AS (
   SELECT step, status, ran_s, epoch_us(ended_at) - ceil(ran_s * 1e6)::BIGINT AS began, epoch_us(ended_at) AS ended
@@ -62,7 +68,7 @@ FROM loads GROUP BY step, ceil(log2(at_once)) ORDER BY step, mean_at_once""")  #
 
 
 def curves_of(result: RuleQueryResult) -> dict[str, list[LoadBucket]]:
-    """By step, from the lowest load up. Where no call has completed, they take for ever."""
+    """Return each step's buckets, lowest load first. A bucket with no completed call has infinite latency."""
     found: dict[str, list[LoadBucket]] = {}
     for step, calls, concurrency, sustained_max, median_s, failed, per_second in result.values:
         if calls >= _CALLS_MIN:
@@ -74,8 +80,10 @@ def curves_of(result: RuleQueryResult) -> dict[str, list[LoadBucket]]:
 
 
 def flat_part(curve: Sequence[LoadBucket]) -> Sequence[LoadBucket]:
-    """The loads from the lowest on at which calls neither take longer nor fail more often; none, unless these are far
-    enough apart to show that."""
+    """Return the lowest buckets in which calls neither slow down nor fail more often.
+
+    The result is empty if their loads are too close together to show that.
+    """
     count, calls, failed = 1, curve[0].calls, curve[0].failed
     for load in curve[1:]:
         fails_more = wilson(load.failed, load.calls, Z_90)[0] > failed / calls + 0.01
@@ -89,11 +97,11 @@ def flat_part(curve: Sequence[LoadBucket]) -> Sequence[LoadBucket]:
 
 
 def p75_concurrency(curve: Sequence[LoadBucket]) -> float:
-    """Three of four calls have no more at once."""
+    """Return the concurrency that 75% of the calls did not exceed."""
     counts = list(accumulate(each.calls for each in curve))
     return curve[bisect_left(counts, 0.75 * counts[-1])].concurrency
 
 
 def latency_at(curve: Sequence[LoadBucket], concurrency: float) -> float:
-    """Between the loads that were seen."""
+    """Return the latency at a concurrency, interpolated between the observed loads."""
     return interpolate([each.concurrency for each in curve], [each.median_s for each in curve], concurrency)

@@ -1,4 +1,4 @@
-"""A failure with the attempts that followed it."""
+"""Queries retry chains: a failed attempt together with its retries."""
 
 from __future__ import annotations
 
@@ -8,16 +8,18 @@ from node.features.optimizer.outline import OutlineStep
 from node.features.optimizer.rules.rule import RuleContext, sql_list, sql_literal
 
 chains_read_max: Final = 2000
-"""The newest ones of a step, from which its waits are judged."""
+"""The most chains of a step that are read to evaluate its retry delays. The newest are used."""
 
 CHAINS_MIN: Final = 20
 CHAIN_ENDED_SQL: Final = "outcome IN ('completed', 'failed', 'dead_letter')"
-"""Of what was stopped nobody knows whether it would have been cured."""
+"""Excludes stopped chains, because it is unknown whether they would have recovered."""
 
 
 def retry_chains_sql(context: RuleContext, step: OutlineStep) -> str:
-    """`WITH … tries AS (…)`: the attempts of tasks that were tried again, each with its `chain` and how that ended. At
-    level 1 a policy is that of all steps of the task."""
+    """Return a WITH clause that defines "tries": the attempts of retried tasks, with their chain and its outcome.
+
+    In language version 1, a policy applies to all steps of the task.
+    """
     where = context.step_filter(step.id)
     if len(step.task_steps) > 1:
         where = (
@@ -43,8 +45,11 @@ WITH own AS NOT MATERIALIZED (
 
 
 class RetryChain(NamedTuple):
-    """`began_s`: when each retry began, from the first failure. `well_s`: when the next attempt began that completed,
-    of any execution; `spell` is the same for all that failed before that one. `wait_s`: the first."""
+    """A failure and its retries. Times are measured from the first failure.
+
+    `next_success_s` is when the next successful attempt of any execution started. All chains that failed before the
+    same success share one `incident`. `wait_s` is the first retry delay.
+    """
 
     has_recovered: bool
     retry_starts_s: list[float]
@@ -55,7 +60,7 @@ class RetryChain(NamedTuple):
 
 
 def chains_of(context: RuleContext, step: OutlineStep, where: str = "true") -> list[RetryChain]:
-    """Those that have ended, and of which one attempt fits the condition; without such as lost their worker."""
+    """Return the finished chains in which an attempt matches `where`, except those that lost a worker."""
     found = context.tables.rows(f"""{retry_chains_sql(context, step)},
         chains AS (
           SELECT any_value(outcome) = 'completed' AS is_cured, epoch(any_value(failed_at)) AS failed,
@@ -71,5 +76,5 @@ def chains_of(context: RuleContext, step: OutlineStep, where: str = "true") -> l
 
 
 def count_incidents(chains: list[RetryChain]) -> int:
-    """How many occasions they are: between two of them an attempt has completed."""
+    """Return the number of separate incidents. A successful attempt separates two incidents."""
     return len({each.incident for each in chains})

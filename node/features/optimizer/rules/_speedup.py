@@ -1,4 +1,4 @@
-"""How much sooner executions would have ended, had some of their steps taken less time together."""
+"""Estimates how much sooner executions would have ended if a group of steps had been faster."""
 
 from __future__ import annotations
 
@@ -14,41 +14,41 @@ from node.features.optimizer.suggestion import PredictedImprovement
 
 executions_min: Final = 30
 _WORTHWHILE_GAINS: Final = ((0.2, 0.02), (0.05, 1.0))
-"""(share, seconds) of the mean execution: a gain that reaches both of a pair is worth a look."""
+"""Pairs of (share of the mean duration, seconds). A gain is worthwhile if it reaches both values of a pair."""
 _REALIZED_RANGE: Final = (0.7, 1.15)
-"""Of what was worked out: steps that run at another moment meet another load."""
+"""The range of the computed gain that is realized. Steps that run at another time meet a different load."""
 _DRIFT: Final = 0.1
-"""Of what is left, which is mostly hand-outs where the gain is big."""
+"""The relative variation of the remaining duration, which is mostly dispatch time if the gain is large."""
 
 
 def is_worthwhile(saved_s: float, duration_s: float) -> bool:
-    """A person's minute."""
+    """Return whether a saving is large enough to be worth a user's attention."""
     return any(saved_s >= max(share * duration_s, least_s) for share, least_s in _WORTHWHILE_GAINS)
 
 
 def sum_sql(expression: str, steps: Sequence[str]) -> str:
-    """For the `surely` and `at_most` of `sooner`."""
+    """Return SQL that sums an expression over the steps, for use with `estimate_speedup`."""
     return f"coalesce(sum({expression}) FILTER (step IN ({sql_list(steps)})), 0)"
 
 
 class SpeedupEstimate(NamedTuple):
-    """`asked` has one row, whose seconds are means over all executions."""
+    """An estimated speedup. `result` has one row, whose durations are means over all executions."""
 
     result: RuleQueryResult
 
     @property
     def affected(self) -> int:
-        """Executions that would have ended sooner."""
+        """The number of executions that would have ended sooner."""
         return int(self.result.rows[0]["would_gain"])
 
     @property
     def is_worthwhile(self) -> bool:
-        """See `is_worth`."""
+        """Whether enough executions gain enough time to justify a suggestion."""
         [row] = self.result.rows
         return self.affected >= executions_min and is_worthwhile(row["saved_surely_s"], row["mean_s"])
 
     def to_prediction(self) -> PredictedImprovement:
-        """Of the mean duration."""
+        """Return the prediction for the mean duration."""
         [row] = self.result.rows
         before, share = row["mean_s"], self.affected / row["executions"]
         least, most = _REALIZED_RANGE[0] * row["saved_surely_s"], _REALIZED_RANGE[1] * row["saved_at_most_s"]
@@ -69,9 +69,14 @@ def estimate_speedup(
     at_most: str,
     extra_columns: Mapping[str, str],
 ) -> SpeedupEstimate:
-    """`surely` and `at_most`: what is saved, as aggregates of the rows of `steps` in one execution, or one item of the
-    loop that the first of them is in. It counts where the execution has waited for them, and surely only until a
-    branch beside them is the longer one. `shown`: more such aggregates by name, whose means are in the evidence."""
+    """Estimate how much sooner executions would end.
+
+    `at_least` and `at_most` are SQL aggregates for the time saved. They run over the rows of `steps` in one execution,
+    or in one item of the first step's loop. A saving counts only on the critical path, and is certain only until a
+    parallel branch becomes the longer one.
+
+    `extra_columns` names further aggregates, whose means appear in the evidence.
+    """
     loops = graph.steps[steps[0]].loops
     parallel, outside = graph.parallel_steps(steps), graph.parallel_steps(loops[:1]) if loops else []
     capped = "least(surely, ahead)" if parallel else "surely"
@@ -110,6 +115,6 @@ WHERE {context.executions_filter()}"""  # noqa: S608
 
 
 def _lead_sql(steps: Sequence[str], others: Sequence[str]) -> str:
-    """By how much they ended after the others; `least` passes over the NULL where none of these ran."""
+    """Return SQL for how long after `others` the steps ended. It is NULL if none ran, which `least` ignores."""
     ends = (f"epoch(max(ended_at) FILTER (step IN ({sql_list(some)})))" for some in (steps, others))
     return " - ".join(ends)

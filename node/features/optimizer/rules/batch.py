@@ -1,8 +1,9 @@
-"""Work that takes less than its hand-out is done in one task.
+"""The `batch` rule: merges work into one task when dispatching it takes longer than running it.
 
-A loop whose body only evaluates expressions becomes `map` steps; the step with the loop's id gives the loop's result.
-Built-in steps that only compute lose policies that have done nothing but keep them apart. The language has no way to
-run a Python step or a request for several items in one task: of such loops nothing is said.
+A loop whose body only evaluates expressions becomes `map` steps, and the step with the loop's ID still gives the loop's
+result. Pure built-in steps lose policies whose only effect was to put them in separate tasks.
+
+Loops over Python steps or requests are ignored, because the language cannot run those for several items in one task.
 """
 
 from __future__ import annotations
@@ -35,12 +36,12 @@ _LOOP_FIELDS: Final = ("items", "null_items", "max_concurrency", "tolerated_fail
 _NAMES_CHANGED_BY_MAP: Final = frozenset({"items", "loop"})
 _RESULT_BYTES_MAX: Final = 4 * MIB
 _WORK_S_MAX: Final = 10.0
-"""Of all items: longer work is better spread over workers, and kept item by item."""
+"""The most work of all items together. Longer work is better spread over workers and saved item by item."""
 _NAMED_MAX: Final = 4
 
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
-    """Loops first."""
+    """Yield findings for loops, and then for steps."""
     if len(context.outline.steps) > steps_reshaped_max:
         return
     graph = DependencyGraph(context.outline, context.request.takes)
@@ -57,7 +58,7 @@ def find(context: RuleContext) -> Iterator[RuleFinding]:
 
 
 def _loop_to_map_edits(graph: DependencyGraph, loop: OutlineStep) -> list[DefinitionEdit] | None:
-    """None: it would not give the same."""
+    """Return edits that replace the loop with `map` steps, or None if that would change the result."""
     body = graph.outline.body_of(loop.id)
     formulas = [_map_expression(graph, step, is_first=not at) for at, step in enumerate(body)]
     chain = [GraphEdge(loop.id, body[0].id, "item"), *(GraphEdge(a.id, b.id) for a, b in pairwise(body))]
@@ -88,12 +89,15 @@ def _loop_to_map_edits(graph: DependencyGraph, loop: OutlineStep) -> list[Defini
 
 
 def _has_policy(graph: DependencyGraph, step: OutlineStep) -> bool:
-    """Beside the labels of the whole workflow."""
+    """Return whether the step has its own policy. Workflow-level labels do not count."""
     return any(each.id == step.id and each.policy is not None for each in graph.outline.plan.definition.steps)
 
 
 def _map_expression(graph: DependencyGraph, step: OutlineStep, *, is_first: bool) -> str | None:
-    """Of a step of the body, for a `map`. There `item` is what the step before has made of the element."""
+    """Return the `map` expression for a step of the loop body, or None if it has no equivalent.
+
+    In a `map`, `item` is the previous step's result for the element.
+    """
     expressions = graph.expressions(step.id)
     names = {name for each in expressions for name in each.names | each.unfilled}
     if step.type not in ("expression", "set") or _has_policy(graph, step) or names & _NAMES_CHANGED_BY_MAP:
@@ -106,7 +110,7 @@ def _map_expression(graph: DependencyGraph, step: OutlineStep, *, is_first: bool
 
 
 def _items_expression(graph: DependencyGraph, loop: OutlineStep) -> str | None:
-    """An expression that gives the items. Empty: they come by the edge as they are."""
+    """Return an expression for the loop's items, or an empty string if the edge delivers them unchanged."""
     null_items, has_items = loop.data.get("null_items") or "error", loop.data.get("items") is not None
     items = as_expression(loop.data["items"]) if has_items else "input"
     if items is None or null_items not in ("error", "empty") or not (has_items or graph.incoming[loop.id]):
@@ -177,7 +181,7 @@ def _suggest_map(
 
 
 def _has_needless_policy(step: OutlineStep, policy: StepPolicy | None) -> bool:
-    """By nothing but what a built-in step that computes has no use for."""
+    """Return whether a pure built-in step has its own task only because of policy fields that it does not need."""
     if policy is None or step.python or step.effect != "pure" or step.type in GUARDS or step.guards:
         return False
     return replace(policy, retry=None, timeout_s=None, hedge=False, effect=None) == StepPolicy()

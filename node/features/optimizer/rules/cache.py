@@ -1,10 +1,10 @@
-"""A step that reads, and is asked the same again and again, gets `cache` steps around it.
+"""The `cache` rule: wraps a read step in `cache` steps if it often gets the same input.
 
-    get ── hit ──────────────────────────────── value ── what followed the step
+    get ── hit ──────────────────────────────── value ── the step's successors
             └─ (input) ── the step ── keep ───────┘
 
-The key is a hash of every value that the step's data and input are made of; the cache is one tenant's. A cache that is
-full, or a key that cannot be made, is passed over by the error ports of `get` and `keep`.
+The key is a hash of every value that the step's data and input depend on. The cache belongs to one tenant. If it is
+full, or the key cannot be computed, the error ports of the "get" and "keep" steps bypass it.
 """
 
 from __future__ import annotations
@@ -37,17 +37,17 @@ TTL_S: Final = 600
 _TTL: Final = "10m"
 _HITS_MIN: Final = 0.3
 _CHANGED_RESPONSES_MAX: Final = 0.05
-"""Share of repeated questions whose answer had another size: above it the answers are known to change."""
+"""The highest share of repeated requests whose response size may differ. Above it, responses are not stable."""
 _VALUE_BYTES_MAX: Final = MIB // 4
 _CACHED_BYTES_MAX: Final = 16 * MIB
-"""A quarter of what a tenant's cache holds."""
+"""A quarter of the capacity of a tenant's cache."""
 _DISPATCHES_PER_HIT: Final = 3
 _DISPATCHES_PER_MISS: Final = 7
-"""More than the step has alone."""
+"""The extra dispatches, compared with the uncached step."""
 
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
-    """The cache of level 1 ends with its execution."""
+    """Yield findings for cacheable steps. Language version 1 is skipped, because its cache ends with the execution."""
     if context.outline.level < 2 or len(context.outline.steps) > steps_reshaped_max:
         return
     graph = DependencyGraph(context.outline, context.request.takes)
@@ -64,7 +64,10 @@ def find(context: RuleContext) -> Iterator[RuleFinding]:
 
 
 def _is_cacheable(graph: DependencyGraph, step: OutlineStep) -> bool:
-    """Not what asks until the answer changes, nor what comes behind a write or a cache, nor cookies."""
+    """Return whether the step's result may be cached.
+
+    This excludes polling, steps downstream of a write or a cache, and responses that may include cookies.
+    """
     if step.effect != "read" or not (step.python or step.type in ("http", "analytics")):
         return False
     earlier = [graph.steps[id] for id in graph.upstream[step.id]]
@@ -80,8 +83,11 @@ def _is_cacheable(graph: DependencyGraph, step: OutlineStep) -> bool:
 
 
 def _query_repetitions(context: RuleContext, step: OutlineStep) -> RuleQueryResult:
-    """A hit is a first attempt whose answer was there when it began. A value is kept from its miss on, so the true
-    hits lie between those within fixed spans and those within a span that slides."""
+    """Query how often the step would have hit a cache.
+
+    A hit is a first attempt whose result was already known when it started. The TTL starts at a miss, so the true hit
+    count lies between the counts for fixed windows and for a sliding window.
+    """
     return context.query(f"""\
 WITH asked AS (
   SELECT *, min(ended_at) FILTER (status = 'completed') OVER (PARTITION BY input_hash ORDER BY ready_at
@@ -117,7 +123,7 @@ FROM judged, runs""")  # noqa: S608
 
 
 def _saved_s(stats: Mapping[str, Any]) -> float:
-    """Of the mean execution."""
+    """Return the mean time saved per execution."""
     share = stats["hits"] / stats["calls"]
     dispatches = share * _DISPATCHES_PER_HIT + (1 - share) * _DISPATCHES_PER_MISS
     lost_s = stats["waited_for"] * dispatches * stats["hand_out_s"]
@@ -125,7 +131,10 @@ def _saved_s(stats: Mapping[str, Any]) -> float:
 
 
 def _is_worth_caching(step: OutlineStep, stats: Mapping[str, Any]) -> bool:
-    """`bytes_out` is of the whole task: it tells of the answer only where the step has that to itself."""
+    """Return whether there are enough hits, and the results are small and stable enough.
+
+    `bytes_out` covers the whole task, so it shows a changed response only if the step is alone in its task.
+    """
     if stats["hits"] < max(executions_min, _HITS_MIN * stats["calls"]):
         return False
     changes = len(step.task_steps) == 1 and stats["of_another_size"] > _CHANGED_RESPONSES_MAX * stats["hits"]
@@ -142,7 +151,7 @@ def _build_finding(
 ) -> RuleFinding:
     [stats] = result.rows
     calls, before = stats["calls"], stats["attempts"] / stats["executions"]
-    # a history that is shorter than a value is kept has more than its share of first misses
+    # A history that is shorter than the TTL overstates the share of first misses.
     fewest = 0.8 * wilson(calls - stats["hits_at_most"], calls, Z_90)[0] * min(stats["seen_for_s"] / TTL_S, 1)
     most = min(1.25 * wilson(calls - stats["hits"], calls, Z_90)[1], 1 - stats["hits"] / calls / 2)
     share = stats["would_gain"] / stats["executions"]
@@ -185,7 +194,7 @@ def _build_finding(
 
 
 def _edits(workflow: str, graph: DependencyGraph, step: OutlineStep) -> list[DefinitionEdit] | None:
-    """None: there is no patch that gives the same results."""
+    """Return edits that add the cache steps, or None if no patch preserves the results."""
     chain, key, input_expression = (
         graph.with_guards(step.id),
         _cache_key(workflow, graph, step),
@@ -229,8 +238,10 @@ def _edits(workflow: str, graph: DependencyGraph, step: OutlineStep) -> list[Def
 
 
 def _has_one_result(graph: DependencyGraph, chain: list[str]) -> bool:
-    """Whether all that others get of it, but for its failures, is the result of the last of the row. A fallback is not
-    to be kept."""
+    """Return whether other steps use only the result of the chain's last step, apart from failures.
+
+    A chain with a fallback value is rejected, because a fallback must not be cached.
+    """
     last, guards = chain[-1], [graph.steps[id] for id in chain[1:]]
     if any(
         each.type == "try_catch" or each.data.get("timeout_action") not in (None, "error") for each in guards
@@ -248,7 +259,10 @@ def _has_one_result(graph: DependencyGraph, chain: list[str]) -> bool:
 
 
 def _cache_key(workflow: str, graph: DependencyGraph, step: OutlineStep) -> str | None:
-    """A secret is the same for all executions of a tenant, and may stand in no key."""
+    """Return the template of the cache key, or None if no safe key exists.
+
+    Secrets are left out. They are the same for all executions of a tenant, and must not appear in a key.
+    """
     parts = []
     for each in graph.expressions(step.id):
         is_volatile = "execution" in each.names or any(call.name in ("now", "link") for call in each.calls)
@@ -267,8 +281,10 @@ def _cache_key(workflow: str, graph: DependencyGraph, step: OutlineStep) -> str 
 
 
 def _input_expression(graph: DependencyGraph, step: OutlineStep) -> str | None:
-    """An expression for what the step got by its edge, which comes from the cache's steps after the patch. Empty: it
-    does not look at that. None: one edge cannot bring the same."""
+    """Return an expression for the step's original input, because the patch puts cache steps before it.
+
+    The result is empty if the step ignores its input, and None if one edge cannot deliver the same input.
+    """
     incoming, takes = graph.incoming[step.id], graph.takes.get(step.id)
     if not graph.uses_edge_input(step.id):
         return ""
@@ -282,13 +298,13 @@ def _input_expression(graph: DependencyGraph, step: OutlineStep) -> str | None:
     if takes is None or takes.field == "inputs" or not isinstance(fields, dict) or takes.field not in fields:
         return None
     names = {name for each in graph.expressions(step.id) for name in each.names}
-    is_alone = names <= {"inputs", "context", "variables"}  # else it would see itself as `input`
+    is_alone = names <= {"inputs", "context", "variables"}  # Otherwise it would see itself as `input`.
     has_secrets = any(each.secrets for each in graph.expressions(step.id))
     return as_expression(fields[takes.field]) if is_alone and not has_secrets else None
 
 
 def _redirect_references(graph: DependencyGraph, old: str, new: str) -> list[DefinitionEdit] | None:
-    """Expressions and facts that name the one step name the other."""
+    """Return edits that make expressions and facts refer to `new` instead of `old`, or None if some cannot."""
     tree = json.loads(graph.outline.payload)
     changed, left = with_steps_renamed(tree, {old: new})
     edits = list(_changes("", ("facts",), tree.get("facts"), changed.get("facts")))

@@ -1,5 +1,8 @@
-"""More at once while the times of what is called stay flat, fewer where they grow with it: the items of a loop, and
-`policy.concurrency` of a step or of the workflow. The promise is that of a replay."""
+"""The `concurrency` rule: raises a limit while call latency stays flat, and lowers it if latency grows.
+
+It covers a loop's `max_concurrency`, and `policy.concurrency` of a step or the workflow. Predictions come from a
+simulation.
+"""
 
 from __future__ import annotations
 
@@ -31,22 +34,25 @@ if TYPE_CHECKING:
 limits_looked_at_max: Final = 5
 
 _DEFAULT_MAX_CONCURRENCY: Final = 10
-"""Where it does not say."""
+"""The concurrency of a loop that does not set one."""
 _CALLERS_MAX: Final = 4
 _INCREASE_FACTOR_MAX: Final = 4
-"""Times the limit, in one change."""
+"""The largest factor by which one suggestion raises a limit."""
 _EXTRAPOLATION_FACTOR: Final = 2.5
-"""Times the highest load that was seen: a `policy.concurrency` hides all that lies above it. Not for loops."""
+"""The multiple of the highest observed load that may be suggested for a `policy.concurrency`.
+
+Such a limit prevents any higher load from being observed. This does not apply to loops.
+"""
 _SLOWDOWN_FACTOR_MIN: Final = 2.5
 _SLOWDOWN_S_MIN: Final = 0.05
 _GAIN_MIN: Final = 0.2
 _GAIN_S_MIN: Final = 0.1
 _SIMULATION_ERROR: Final = 0.2
-"""By so much of a difference a replay may be wrong about it, beside what chance does."""
+"""The simulation's possible error as a fraction of the predicted difference, in addition to sampling error."""
 
 
 class _Limit(NamedTuple):
-    """`step` is empty for that of the workflow. `within`: the steps whose calls it bounds."""
+    """A concurrency limit on the steps in `within`. `step` is empty for the workflow's limit."""
 
     step: str
     path: str
@@ -62,7 +68,7 @@ class _Limit(NamedTuple):
 
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
-    """Level 1 has neither loops nor limits."""
+    """Yield findings for the limits that cover the most run time. Language version 1 has no loops or limits."""
     if context.outline.level == 1 or not (limits := _limits(context)) or context.count() < EXECUTIONS_MIN:
         return
     spent = dict(
@@ -87,7 +93,10 @@ def find(context: RuleContext) -> Iterator[RuleFinding]:
 
 
 def _limits(context: RuleContext) -> list[_Limit]:
-    """Not those that are computed, or that refuse or cancel: these say what the owner wants, not what a service can."""
+    """Return the limits that may be tuned.
+
+    Limits that are computed, or that reject or cancel, express the owner's intent rather than a service's capacity.
+    """
     outline, found = context.outline, []
 
     def working(steps: list[OutlineStep]) -> list[OutlineStep]:
@@ -112,7 +121,7 @@ def _limits(context: RuleContext) -> list[_Limit]:
 
 
 class _LimitTuner:
-    """It reads the executions for a replay once, and only if a change is worth one."""
+    """Evaluates new values for limits. It loads the simulation once, and only if a candidate needs it."""
 
     def __init__(self, context: RuleContext) -> None:
         self._context = context
@@ -126,7 +135,7 @@ class _LimitTuner:
         seen = min(flat[-1].sustained_max for flat in flats)
         is_flat = all(len(flat) == len(curve) for flat, curve in zip(flats, curves.values(), strict=True))
         own = curves_of(query_loads(self._context, list(curves), [self._context.version])).values()
-        # each execution has a loop's limit to itself, and what they make together grows with it
+        # A loop's limit applies per execution, so the combined load of all executions grows with it.
         usual = max(map(p75_concurrency, own), default=limit.value) / limit.value
         highest = max((curve[-1].sustained_max for curve in own), default=limit.value) / limit.value
         known = min(seen, int(1.1 * seen / usual)) if limit.is_loop else seen
@@ -170,7 +179,7 @@ class _LimitTuner:
     def suggest_decrease(
         self, limit: _Limit, step: str, curve: list[LoadBucket], result: RuleQueryResult
     ) -> RuleFinding | None:
-        """To the lowest load at which the service gets as much done as at any."""
+        """Suggest the lowest limit at which the service still reaches about its peak throughput."""
         usual = max(curve, key=lambda load: load.calls * min(load.median_s, 1e9))
         best = max(load.per_second for load in curve)
         knee = next(load for load in curve if load.per_second >= 0.85 * best)
@@ -180,18 +189,19 @@ class _LimitTuner:
             < math.inf
         ):
             return None
-        filled = min(limit.value, usual.concurrency)  # above the limit, executions or keys overlap
+        filled = min(limit.value, usual.concurrency)  # A higher load means that executions or keys overlap.
         least = max(round(knee.concurrency * filled / usual.concurrency), 1)
         for value in (each for each in (least, 2 * least) if each <= round(filled) / 2):
             outcome, extra_assumptions, at_best = self._replay(limit, value, 1.0), [], 1.0
             if limit.is_loop and not _is_no_slower(outcome) and self._is_own_load(limit, usual):
-                # A replay lets calls share a service. Behind a queue the last ones wait, and it takes them for slow.
+                # The simulation lets calls share a service. If the service queues them, the last calls wait, and the
+                # simulation mistakes them for slow calls.
                 then_s = max(value / knee.per_second, latency_at(curve, value))
                 outcome = self._replay(limit, value, 1.0, {step: then_s})
                 extra_assumptions = [
                     f"with {value} at once each call of {step} takes {format_number(then_s)} s"
                 ]
-                at_best = latency_at(curve, value) / then_s  # if all take what the usual one did
+                at_best = latency_at(curve, value) / then_s  # If all calls take the median time.
             prediction = _p95_prediction(outcome, at_best)
             if prediction is None and limit.is_loop and _is_no_slower(outcome):
                 prediction = self._shorter_calls(step, latency_at(curve, usual.concurrency * value / filled))
@@ -211,11 +221,16 @@ class _LimitTuner:
         return None
 
     def _is_own_load(self, loop: _Limit, load: LoadBucket) -> bool:
-        """One execution makes it: it is not that of several, which pile up when calls are slow for other reasons."""
+        """Return whether a single execution causes this load.
+
+        Otherwise it comes from several executions, which pile up when calls are slow for other reasons.
+        """
         return load.concurrency <= 1.1 * min(loop.value, self._highest_useful_limit(loop))
 
     def _shorter_calls(self, step: str, then_s: float) -> PredictedImprovement | None:
-        """The loop takes as long, and its calls wait in it instead of at the service."""
+        """Predict shorter calls for a loop that takes as long as before. Calls then wait in the loop, not at the
+        service.
+        """
         saving = (
             f"SELECT execution_id, greatest(ran_s - {then_s}, 0) AS saved "  # noqa: S608
             f"FROM steps WHERE {self._context.step_filter(step)}"
@@ -229,7 +244,7 @@ class _LimitTuner:
         return saved.to_prediction("mean_s", step, text, certain_share=1 - _SIMULATION_ERROR)
 
     def _highest_useful_limit(self, limit: _Limit) -> int:
-        """The highest limit that would make a difference."""
+        """Return the highest limit that would still make a difference."""
         context = self._context
         if limit.is_loop:
             sql = f"SELECT quantile_disc(items, 0.95) FROM steps WHERE {context.step_filter(limit.step)}"  # noqa: S608
@@ -300,7 +315,7 @@ def _p95_prediction(outcome: SimulationResult, at_best: float = 1.0) -> Predicte
 
 
 def _is_no_slower(outcome: SimulationResult) -> bool:
-    """Neither for the usual execution nor for the slow ones."""
+    """Return whether neither typical nor slow executions would take noticeably longer."""
     if outcome.prediction is None or outcome.replayed is None:
         return False
     new, old = outcome.prediction.figures, outcome.replayed

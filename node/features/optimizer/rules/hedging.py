@@ -1,4 +1,4 @@
-"""A second worker for the slow attempts of a step that reads, where chance decides which ones are slow."""
+"""The `hedging` rule: sends slow attempts of a read step to a second worker, if the slowness is random."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ _ATTEMPTS_MIN: Final = 100
 _SLOW_MIN: Final = 5
 _TAIL_RATIO_MIN: Final = 5
 _TAIL_GAP_S_MIN: Final = 0.25
-"""So far the p99 is from the median, in both ways."""
+"""The p99 must exceed the median by this many seconds, and by a factor of `_TAIL_RATIO_MIN`."""
 _GAIN_MIN: Final = 0.1
 _DISPATCH_S: Final = 0.005
 _CERTAIN_SHARE: Final = 0.6
-"""A second worker is not always free, and their share is bounded."""
+"""The share of the gain that is certain. A second worker is not always free, and hedges are limited."""
 
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
-    """Level 1 has no hedging."""
+    """Yield findings for steps with a long latency tail. Language version 1 has no hedging."""
     steps = [
         each for each in context.outline.steps.values() if context.outline.level > 1 and _may_hedge(each)
     ]
@@ -43,13 +43,16 @@ def find(context: RuleContext) -> Iterator[RuleFinding]:
 def _may_hedge(step: OutlineStep) -> bool:
     policy = step.policy
     is_limited = policy.concurrency or policy.rate or policy.resources
-    # the tables answer a tenant's queries two at a time
+    # Analytics steps are excluded, because only two of a tenant's queries run at a time.
     return step.effect == "read" and step.type != "analytics" and not (policy.hedge or is_limited)
 
 
 def _suggest_hedging(context: RuleContext, step: OutlineStep) -> RuleFinding | None:
-    """What a second worker would have taken is what the next call took that began once the attempt was late: when all
-    are slow at once, that is slow too."""
+    """Suggest hedging for the step if the history shows that it would help.
+
+    A hedge is assumed to take as long as the first call that started after the attempt became late. So if all calls are
+    slow together, the hedge is slow too.
+    """
     paired = f"""\
 WITH attempts AS (
   SELECT execution_id, epoch(ready_at) + queued_s AS began, ran_s, bytes_in + bytes_out AS bytes, cpu_us, critical
@@ -112,7 +115,7 @@ FROM late GROUP BY late.attempts, late.median_s, late.p95_s, late.p99_s""")  # n
 
 
 def _has_two_workers(context: RuleContext, step: OutlineStep) -> bool:
-    """That may run it. Where the members are not told, those that have run it."""
+    """Return whether two workers can run the step. If the members are unknown, count the nodes that ran it."""
     if nodes := context.request.nodes:
         queue, labels = step.policy.queue or "default", required_labels(step.policy.labels)
         fitting = [

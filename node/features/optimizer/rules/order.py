@@ -1,7 +1,8 @@
-"""Steps in a row that use nothing of each other may run at once.
+"""The `order` rule: runs sequential steps in parallel if they do not depend on each other.
 
-A row is cut into lanes. Each lane gets the edges that led to the row, so it runs in the same cases as before. Only
-steps that compute or read change their turn: an edge at a write or a wait is there for the order, used or not.
+A chain of steps is split into lanes. Each lane gets the chain's incoming edges, so it runs under the same conditions as
+before. Only pure and read steps are reordered. An edge at a write or a wait defines an order, even if its value is
+unused.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ Lanes = Sequence[Sequence[str]]
 
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
-    """Level 1 runs one step at a time, whatever its edges are."""
+    """Yield findings for chains of independent steps. Language version 1 always runs one step at a time."""
     if context.outline.level < 2 or len(context.outline.steps) > steps_reshaped_max:
         return
     graph = DependencyGraph(context.outline, context.request.takes)
@@ -35,7 +36,7 @@ def find(context: RuleContext) -> Iterator[RuleFinding]:
 
 
 def _may_move(step: OutlineStep) -> bool:
-    """A limit may be meant as a lock, and a line of the log tells of an order."""
+    """Return whether the step may be reordered. A limit may serve as a lock, and log lines reveal their order."""
     is_limited = step.policy.concurrency is not None or step.policy.rate is not None
     has_effect = step.effect not in ("pure", "read") or step.type in ("fail", "log")
     return not (has_effect or is_limited or step.segment.shared_state)
@@ -68,7 +69,7 @@ def _find_chains(graph: DependencyGraph) -> Iterator[list[list[str]]]:
 
 
 def _sole_successor(graph: DependencyGraph, id: str) -> str | None:
-    """The step that runs whenever this one has, and for no other reason."""
+    """Return the movable step that runs if and only if this one has run, or None."""
     if any(edge.port == ERROR_PORT for edge in graph.outgoing[id]):
         return None
     alone = [
@@ -78,7 +79,10 @@ def _sole_successor(graph: DependencyGraph, id: str) -> str | None:
 
 
 def _edits(graph: DependencyGraph, lanes: Lanes) -> list[DefinitionEdit] | None:
-    """Without a step that brings the lanes together, where what follows waits for them anyway."""
+    """Return edits that run the lanes in parallel, or None if that would change the result.
+
+    A join step is added unless the downstream steps wait for all lanes anyway.
+    """
     split_edits: list[DefinitionEdit] = []
     for lane in lanes[1:]:
         split_edits.append(DropEdge(*graph.incoming[lane[0]][0]))
@@ -90,9 +94,8 @@ def _edits(graph: DependencyGraph, lanes: Lanes) -> list[DefinitionEdit] | None:
     has_error_handling = any(
         edge.port == ERROR_PORT or graph.steps[edge.target].type in GUARDS for edge in onward
     )
-    if (
-        has_error_handling or graph.outline.plan.classification is not None
-    ):  # its result would get the classes of all lanes
+    # The join would get the data classes of all lanes.
+    if has_error_handling or graph.outline.plan.classification is not None:
         return None
     join_step = graph.unused_id(last, "done")
     joined_edits = [
@@ -127,7 +130,7 @@ def _suggest_parallel(
     slots = sum(
         each.slots * each.count for each in context.request.offers if any(map(each.can_run, policies))
     )
-    if 0 < slots < len(lanes):  # Graham's bound for a list of jobs
+    if 0 < slots < len(lanes):  # Graham's bound for list scheduling.
         longest = f"greatest({longest}, ({in_slots} + {slots - 1} * {longest}) / {slots})"
     gain = estimate_speedup(
         context,

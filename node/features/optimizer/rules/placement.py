@@ -1,5 +1,7 @@
-"""A wish for the `class` of nodes on which a step is faster, and costs no more. A wish strands nothing: while those
-nodes are full or away, the others take the step."""
+"""The `placement` rule: prefers the `class` of nodes on which a step is faster and no more expensive.
+
+A preference never blocks a task. While those nodes are full or down, other nodes run the step.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +27,9 @@ from node.language.policies.resources import CPU, KIND_LABEL, MEMORY
 
 classes_compared_max: Final = 20
 _ATTEMPTS_MIN: Final = 20
-"""On the class that is wished for, and on the others together."""
+"""The attempts that are needed on the preferred class, and on all other classes together."""
 _STANDARD_ERRORS_MIN: Final = 3.0
-"""Standard errors: many steps are looked at, and the best of several classes is taken."""
+"""The required significance. It is high because many steps are tested, and the best of several classes wins."""
 _COST_RATIO_MAX: Final = 1.05
 _DRIFT: Final = 0.1
 
@@ -35,7 +37,7 @@ Row = Mapping[str, Any]
 
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
-    """The class is known of the last step of a task."""
+    """Yield findings for steps that end a task, because the node class is recorded only for those."""
     steps = [
         step
         for step in context.outline.steps.values()
@@ -58,7 +60,7 @@ def find(context: RuleContext) -> Iterator[RuleFinding]:
 def _suggest_class(
     context: RuleContext, step: OutlineStep, offers: Mapping[str, Sequence[NodeOffer]]
 ) -> RuleFinding | None:
-    """Classes are compared in the hours in which several of them ran the step."""
+    """Suggest the best class for the step. Only hours in which several classes ran it are compared."""
     result = context.query(f"""\
 WITH attempts AS (
   SELECT *, count(DISTINCT node_class) OVER (PARTITION BY date_trunc('hour', ended_at)) > 1 AS compared
@@ -122,7 +124,10 @@ def _mean(rows: Sequence[Row], column: str) -> float:
 
 
 def _price(step: OutlineStep, offers: Sequence[NodeOffer]) -> float | None:
-    """Of an hour of what the step occupies, on the dearest of these; as `cost` shares it out. None: one has none."""
+    """Return the hourly price of what the step occupies, on the most expensive of these nodes.
+
+    Prices are allocated as in the `cost` command. The result is None if a node has no price.
+    """
     prices = []
     for offer in offers:
         if not offer.per_hour:
@@ -140,7 +145,7 @@ def _price(step: OutlineStep, offers: Sequence[NodeOffer]) -> float | None:
 
 
 def _resource_shares(step: OutlineStep, offer: NodeOffer) -> dict[str, float]:
-    """Of a node that takes the step, by name."""
+    """Return the fraction of each of the node's resources that the step reserves."""
     assert step.policy.resources is not None
     assert offer.size is not None
     size, available = step.policy.resources.size, offer.size
@@ -149,7 +154,10 @@ def _resource_shares(step: OutlineStep, offer: NodeOffer) -> dict[str, float]:
 
 
 def _is_better(row: Row, rows: Sequence[Row], offers: Sequence[NodeOffer]) -> bool:
-    """Faster for sure, not by failing or by smaller inputs, on nodes that stay."""
+    """Return whether the class is significantly faster, and is not preemptible.
+
+    The speed must not come from more failures or smaller inputs.
+    """
     others = [each for each in rows if each is not row]
     count = sum(each["attempts"] for each in others)
     if min(row["attempts"], count) < _ATTEMPTS_MIN:
@@ -165,7 +173,7 @@ def _is_better(row: Row, rows: Sequence[Row], offers: Sequence[NodeOffer]) -> bo
 
 
 def _capacity(step: OutlineStep, best: Row, offers: Sequence[NodeOffer]) -> int:
-    """Attempts that these nodes run at once. One that awaits holds its slot for a part of its time only."""
+    """Return how many attempts these nodes can run at once. Awaiting I/O does not occupy a slot."""
     if step.policy.resources is not None:
         return sum(each.count * math.floor(1 / max(_resource_shares(step, each).values())) for each in offers)
     slot_share = max(best["occupied_s"] / max(best["ran_s"], 1e-6), 0.01)
@@ -175,7 +183,10 @@ def _capacity(step: OutlineStep, best: Row, offers: Sequence[NodeOffer]) -> int:
 def _predict(
     context: RuleContext, step: OutlineStep, best: Row, rows: Sequence[Row], offers: Sequence[NodeOffer]
 ) -> PredictedImprovement | None:
-    """Only attempts move that would find room: where all come at once, the wish changes nothing."""
+    """Predict the gain, counting only attempts that would find free capacity on the preferred nodes.
+
+    If all attempts arrive together, the preference changes nothing.
+    """
     capacity, stay_us = _capacity(step, best, offers), math.ceil(1e6 * (best["ran_s"] + best["queued_s"])) + 1
     [(executions, reached, attempts, fitting, there, before, mean_s)] = context.tables.rows(f"""
         WITH attempts AS (
@@ -192,7 +203,7 @@ def _predict(
     others = [row for row in rows if row is not best]
     faster_s, queued_s = _mean(others, "ran_s") - best["ran_s"], _mean(others, "queued_s")
     each, moved, away = (count / executions for count in (attempts, fitting - there, attempts - there))
-    # A step with a policy has a task to itself, and the way to the wished node may be longer.
+    # A step with a policy gets its own task, and the round trip to the preferred node may be longer.
     lost = moved * max(best["queued_s"] - queued_s, 0.0) + each * best["queued_s"] * (
         len(step.task_steps) > 1
     )

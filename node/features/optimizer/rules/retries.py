@@ -1,5 +1,7 @@
-"""Codes that another attempt has never cured, attempts beyond the last that ever helped, and waits that do not fit how
-long a fault lasts."""
+"""The `retries` rule: removes useless retries, and fits retry delays to the duration of faults.
+
+A retry is useless if its error code never recovered, or if no attempt that late ever succeeded.
+"""
 
 from __future__ import annotations
 
@@ -23,16 +25,16 @@ from node.features.optimizer.suggestion import RuleFinding, SetField
 from node.language.messages import RetryPolicy
 
 _ATTEMPTS_MAX: Final = 250_000
-"""It goes through them several times."""
+"""The most attempts that this rule analyzes. It is low because the rule scans them several times."""
 _RETRIES_MIN: Final = 30
 _RETRIES_FOR_AUTO: Final = 100
 _INCIDENTS_MIN: Final = 5
-"""What fails on fewer occasions may be an outage that was longer than the waits."""
+"""The fewest incidents that count as evidence. Fewer may be outages that outlasted the retries."""
 _GAIN_MIN: Final = 0.01
 _CODES_MAX: Final = 20
 _ATTEMPT_NUMBER_MAX: Final = 50
 _CODE_CHARS_MAX: Final = 200
-"""The tables cut codes off there."""
+"""The length at which the analytics tables truncate error codes."""
 _AMBIGUOUS_CODES: Final = {
     "http_status": "429, 502 and 503, which pass",
     "http_failed": "a connection that breaks, or a timeout",
@@ -45,11 +47,11 @@ _AMBIGUOUS_CODES: Final = {
     "limit_exceeded": "a slot that is taken for a moment",
     "outcome_unknown": "a worker that is lost",
 }
-"""Codes that stand for passing faults too, whatever has been seen of them."""
+"""Error codes that also cover transient faults, whatever the history shows."""
 
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
-    """For each step one kind of change: what is left shows after it."""
+    """Yield one kind of change for each step. Any remaining problem is found after that change."""
     steps = [
         each
         for each in context.outline.steps.values()
@@ -107,7 +109,7 @@ GROUP BY 1 ORDER BY retries DESC, 1 LIMIT {_CODES_MAX}""")  # noqa: S608
         ):
             continue
         if code in retry.non_retryable or code == "out_of_memory" or len(code) >= _CODE_CHARS_MAX:
-            continue  # it is not the policy that repeats it, or it cannot be named
+            continue  # The policy is not what retries it, or the code is truncated.
         condition = f"status = 'retried' AND error_code = {sql_literal(code)}"
         is_spread = count_incidents(chains_of(context, step, condition)) >= _INCIDENTS_MIN
         edit = _exclude_code_edit(context, step, retry, code, result.rows)
@@ -148,14 +150,17 @@ GROUP BY 1 ORDER BY retries DESC, 1 LIMIT {_CODES_MAX}""")  # noqa: S608
 def _exclude_code_edit(
     context: RuleContext, step: OutlineStep, retry: RetryPolicy, code: str, stats: list[dict[str, Any]]
 ) -> SetField | None:
-    """A guard can only name what is worth it, by parts of codes and of texts."""
+    """Return an edit that stops retries for the code, or None if that cannot be expressed.
+
+    A `retry` guard can only list the errors to retry, as substrings of codes and messages.
+    """
     guard = context.outline.guard_of(step, "retry")
     if guard is None:
         return set_field(step.id, "policy.retry.non_retryable", [*retry.non_retryable, code])
     recovered = sorted(each["error_code"] for each in stats if each["cured"])
     retry_on = [part for part in retry.retry_on or recovered if part not in code]
     if len(stats) >= _CODES_MAX or retry_on == list(retry.retry_on) != []:
-        return None  # there may be more that were cured; or it is retried for its text
+        return None  # More codes may have recovered, or this error is retried because of its message.
     if not all(any(part in each for part in retry_on) for each in recovered):
         return None
     if not retry_on:
@@ -176,7 +181,7 @@ FROM tries WHERE attempt > 1 AND {CHAIN_ENDED_SQL} GROUP BY 1 ORDER BY 1""")  # 
     if not helped or helped[-1]["attempt"] == _ATTEMPT_NUMBER_MAX:
         return None
     last = helped[-1]["attempt"]
-    max_attempts = last + (helped[-1]["cured"] < 5)  # where cures thin out, the next may come a little later
+    max_attempts = last + (helped[-1]["cured"] < 5)  # If recoveries are sparse, allow one more attempt.
     beyond = [each["made"] for each in result.rows if each["attempt"] > max_attempts]
     if (
         max_attempts >= retry.max_attempts
@@ -188,7 +193,7 @@ FROM tries WHERE attempt > 1 AND {CHAIN_ENDED_SQL} GROUP BY 1 ORDER BY 1""")  # 
     earlier = [each for each in result.rows if each["attempt"] <= last]
     usual = sum(each["cured"] for each in earlier) / sum(each["made"] for each in earlier)
     if wilson(0, sum(beyond), Z_90)[1] > usual / 2:
-        return None  # none in so few is no surprise
+        return None  # The sample is too small to expect a recovery.
     if count_incidents(chains_of(context, step, f"attempt > {max_attempts}")) < _INCIDENTS_MIN:
         return None
     saving = (

@@ -1,13 +1,16 @@
-"""What a rule works with. It is a module with one function, and no list names it:
+"""The interface for writing optimizer rules.
 
-    def find(look: Look) -> Iterator[Found]:
-        for step in look.busiest(each for each in look.outline.steps.values() if …):
-            asked = look.ask(f"SELECT count(*) AS attempts FROM steps WHERE {look.attempts_of(step.id)}")
+A rule is a module with a `find` function. It is discovered automatically:
+
+    def find(context: RuleContext) -> Iterator[RuleFinding]:
+        for step in context.busiest(each for each in context.outline.steps.values() if …):
+            result = context.query(f"SELECT count(*) FROM steps WHERE {context.step_filter(step.id)}")
             if …:
-                yield look.found(step.id, title, edits, promise, asked.evidence(text, weight))
+                evidence = result.evidence(text, weight)
+                yield context.make_finding(step.id, title, edits, prediction, evidence)
 
-It says nothing where the data are too few, or the gain is too small. What it has given when its time is over counts.
-Each patch is validated afterwards (finding.py).
+A rule yields nothing if there is too little data or the gain is too small. If it runs out of time, its findings so far
+still count. `rule_runner.py` validates each patch.
 """
 
 from __future__ import annotations
@@ -31,12 +34,12 @@ from node.features.optimizer.suggestion import DefinitionEdit, Evidence, Predict
 from node.language.definition import LoadError
 
 steps_looked_at_max: Final = 25
-"""By one rule: those with the most time."""
+"""The most steps that one rule analyzes. Those with the most total time are chosen."""
 evidence_rows_max: Final = 100
 
 
 def sql_literal(text: str) -> str:
-    """As a literal of SQL. What a terminal or a clipboard would change is spelt by its number."""
+    """Return the text as a SQL literal. Unprintable characters use `chr()`, so that they survive copying."""
     pieces = []
     for is_plain, chars in groupby(text, str.isprintable):
         some = "".join(chars)
@@ -47,13 +50,13 @@ def sql_literal(text: str) -> str:
 
 
 def sql_list(texts: Iterable[str]) -> str:
-    """For `IN (…)`."""
+    """Return the texts as a list of literals for `IN (…)`."""
     return ", ".join(map(sql_literal, texts)) or "NULL"
 
 
 @dataclass(frozen=True)
 class RuleQueryResult:
-    """A query with its answer."""
+    """A SQL query and its result."""
 
     sql: str
     columns: tuple[str, ...]
@@ -61,19 +64,26 @@ class RuleQueryResult:
 
     @cached_property
     def rows(self) -> list[dict[str, Any]]:
-        """By the names of the columns."""
+        """The rows as dictionaries, keyed by column name."""
         return [dict(zip(self.columns, row, strict=True)) for row in self.values]
 
     def evidence(self, text: str, weight: int) -> Evidence:
-        """The query has to order its rows completely, to round its sums, and to select no time but by `epoch`."""
+        """Return this result as the evidence for a suggestion.
+
+        To be reproducible, the query must order its rows completely, round its sums, and select times only through
+        `epoch`.
+        """
         assert len(self.values) <= evidence_rows_max
         return Evidence(text, self.sql, self.columns, msgspec.json.encode(self.values).decode(), weight)
 
 
 @dataclass(frozen=True)
 class RuleContext:
-    """One rule looks at one version. `others`: the definitions of further versions, by number. `has_callers`: a
-    `sub_workflow` step somewhere names this workflow. `given`: the inquiry, for what only some rules need."""
+    """The inputs and query helpers for one rule's analysis of one version.
+
+    `others` has the definitions of other versions, by number. `has_callers` says whether a `sub_workflow` step refers
+    to this workflow. `request` is the `FindSuggestions` query, for data that only some rules need.
+    """
 
     tables: AnalyticsTables
     kind: str
@@ -86,30 +96,33 @@ class RuleContext:
     has_callers: bool
     request: Any = None
     check_time: Callable[[], None] = lambda: None
-    """For before long work without a query: it ends a rule whose time is over."""
+    """Stops the rule if it is out of time. Call it before long work that runs no query."""
 
     def query(self, sql: str) -> RuleQueryResult:
-        """`sql` has no parameters: whoever pastes it has none."""
+        """Run a query. It must have no parameters, so that a user can paste it and run it."""
         columns = tuple(row[0] for row in self.tables.rows(f"DESCRIBE {sql}"))
         return RuleQueryResult(sql, columns, [list(map(_json_value, row)) for row in self.tables.rows(sql)])
 
     def executions_filter(self, versions: Iterable[int] = ()) -> str:
-        """The condition for the table `executions`: runs of the period, of this version unless others are named."""
+        """Return the SQL condition for the period's executions of `versions`, by default this version."""
         return self._where("ended_at", versions)
 
     def attempts_filter(self, versions: Iterable[int] = ()) -> str:
-        """The same for `steps` and `waits`."""
+        """Return the equivalent of `executions_filter` for the `steps` and `waits` tables."""
         return self._where("execution_ended_at", versions)
 
     def step_filter(self, step: str) -> str:
-        """The same for one step, of all versions in which it is the same."""
+        """Return the SQL condition for one step's attempts, in all versions where the step is identical."""
         return f"{self.attempts_filter(self.versions_of(step))}\n  AND step = {sql_literal(step)}"
 
     def versions_of(
         self, *steps: str, by: Callable[[OutlineStep], Hashable] | None = None
     ) -> tuple[int, ...]:
-        """Those in which these steps are what they are in this one: with the same type, data, policy in force and
-        task, in loops that are the same. `by`: what else is to be compared of a step, in place of that."""
+        """Return the versions in which these steps are the same as in this version.
+
+        The steps and their enclosing loops must have the same type, data, effective policy and task. Pass `by` to
+        compare something else instead.
+        """
         signature = by or _step_signature
 
         def signatures(outline: WorkflowOutline) -> list[Hashable]:
@@ -122,12 +135,12 @@ class RuleContext:
         return tuple(sorted({self.version, *same}))
 
     def count(self, versions: Iterable[int] = ()) -> int:
-        """Executions of the period."""
+        """Return the number of executions in the period."""
         sql = f"SELECT count(*) FROM executions WHERE {self.executions_filter(versions)}"  # noqa: S608
         return int(self.tables.rows(sql)[0][0])
 
     def newest(self, attempts_max: int) -> RuleContext:
-        """With a period that is cut at its beginning, if it has more attempts than that."""
+        """Return a context whose period is shortened to about the newest `attempts_max` attempts."""
         where = self.executions_filter([self.version, *self.others])
         [(since,)] = self.tables.rows(
             "SELECT max(second) FROM (SELECT floor(epoch(ended_at)) AS second, "  # noqa: S608
@@ -137,8 +150,11 @@ class RuleContext:
         return self if since is None else replace(self, since=max(since, self.since))
 
     def busiest(self, steps: Iterable[OutlineStep], having: str = "true") -> list[OutlineStep]:
-        """Those of them that have rows, with the most time first. `having`: a condition on a step's group of rows, of
-        all versions, which spares the queries of steps that cannot give anything."""
+        """Return the steps that have history, with the most total time first.
+
+        `having` is a SQL condition on a step's rows of all versions. Use it to avoid queries for steps that cannot
+        produce a finding.
+        """
         candidates = {step.id: step for step in steps}
         if not candidates:
             return []
@@ -157,8 +173,11 @@ class RuleContext:
         evidence: Evidence,
         **more: Any,
     ) -> RuleFinding:
-        """`more`: further fields of Found. `needs_person` is for a rule whose patches always need one. `doubt` is a
-        reason from the evidence; one from the definition comes first, for it tells how a result could change."""
+        """Build a finding. `more` holds further fields of `RuleFinding`.
+
+        Pass "needs_person" if the rule's patches always need review, or "doubt" if the evidence is weak. A reason from
+        the definition takes precedence over "doubt", because it says how a result could change.
+        """
         always, doubt = more.pop("needs_person", ""), more.pop("doubt", "")
         why = always or safety.manual_review_reason(self.outline, edits, is_called=self.is_called) or doubt
         steps = more.pop("steps", edited_steps(edits))
@@ -166,7 +185,7 @@ class RuleContext:
 
     @cached_property
     def is_called(self) -> bool:
-        """Whether another workflow starts this one, or has done so in the period."""
+        """Whether another workflow refers to this one, or started it during the period."""
         where = self._where("ended_at", None)
         sql = f"SELECT 1 FROM executions WHERE {where} AND parent IS NOT NULL LIMIT 1"  # noqa: S608
         return self.has_callers or bool(self.tables.rows(sql))
@@ -178,7 +197,7 @@ class RuleContext:
             try:
                 other = self.outline.with_payload(payload)
             except LoadError:
-                continue  # its history is done without
+                continue  # Ignore this version's history.
             if other.plan.definition.packages == self.outline.plan.definition.packages:
                 found[number] = other
         return found
@@ -193,7 +212,7 @@ class RuleContext:
 
 
 def work_signature(step: OutlineStep) -> Hashable:
-    """For `versions_of`: what it does, however it is bounded, tried and handed out."""
+    """Return a key for `versions_of` that compares what a step does, and ignores its limits and policy."""
     ignored = ("label", {"http": "timeout", "for_each": "max_concurrency"}.get(step.type))
     data = {name: value for name, value in step.data.items() if name not in ignored}
     return step.type, msgspec.json.encode(data, order="sorted")

@@ -1,4 +1,7 @@
-"""`resources` as `cost sizes` advises them, where that saves a quarter of what is reserved or ends failures."""
+"""The `sizes` rule: sets a step's `resources` to the values that `cost sizes` recommends.
+
+It applies if that saves a quarter of the reservation, or prevents failures.
+"""
 
 from __future__ import annotations
 
@@ -31,16 +34,16 @@ from node.language.messages import Resources
 from node.language.policies.resources import CPU, GIB, MEMORY, MEMORY_MAX, cpu_text, memory_text
 
 _ATTEMPTS_MIN: Final = 20
-"""Of this version, for the promise; the advice is of all."""
+"""The attempts of this version that a prediction needs. The recommendation uses all versions."""
 _SAVED_MIN: Final = 0.25
 _OUT_OF_MEMORY_MIN: Final = 3
-"""Attempts that ran out of memory."""
+"""The fewest out-of-memory attempts that count as evidence."""
 _DRIFT: Final = 0.15
-"""Of the time for which a reservation is held: much of it is the start of a runner."""
+"""The relative variation in how long a reservation lasts. Much of that time is runner startup."""
 
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
-    """A step without `resources` has something to gain only where it ran out of memory."""
+    """Yield findings for badly sized steps. A step without `resources` counts only if it ran out of memory."""
     requested = {
         each.step: each
         for each in resource_requests_in(context.workflow, context.version, context.outline.plan.control())
@@ -67,9 +70,9 @@ def _suggest_resources(
 ) -> RuleFinding | None:
     current, new = step.resources, advice.resources
     assert new is not None, "of these verdicts"
-    if current is None and new.memory_max <= SHARED_BYTES:  # no more than those had that ran out of it
+    if current is None and new.memory_max <= SHARED_BYTES:  # This is no more than the failed attempts had.
         return None
-    if current is not None and not step.writes:  # then nothing fails that would have completed
+    if current is not None and not step.writes:  # Keep the limit, so that no new failures occur.
         new = replace(new, memory_max=max(new.memory_max, current.memory_max))
     costs = _extra_costs(current, new)
     policy = replace(context.outline.steps[step.step].policy, resources=new)
@@ -129,7 +132,7 @@ def _format_resources(resources: Resources) -> str:
 
 
 def _extra_costs(current: Resources | None, new: Resources) -> tuple[str, ...]:
-    """What others lose."""
+    """Describe the additional resources that the change takes from other work."""
     if current is None:
         return (f"each attempt reserves {_format_resources(new)}, and starts a runner of its own",)
     memory, millicpu = new.size.memory - current.size.memory, new.size.millicpu - current.size.millicpu
@@ -140,7 +143,7 @@ def _extra_costs(current: Resources | None, new: Resources) -> tuple[str, ...]:
 
 
 def _edits(step: StepResourceRequest, new: Resources) -> list[DefinitionEdit]:
-    """All three are said: each has a default that follows from another."""
+    """Return edits for all three fields, because their defaults depend on each other."""
     fields = resources_to_policy(new)
     return [
         set_field(step.step, f"policy.resources.{name}", fields.get(name))
@@ -151,13 +154,16 @@ def _edits(step: StepResourceRequest, new: Resources) -> list[DefinitionEdit]:
 def _predict(
     step: StepResourceRequest, new: Resources, needs: MeasuredStepUsage, stats: Mapping[str, Any]
 ) -> PredictedImprovement | None:
-    """Of what hurts most: failures, attempts in vain, being held back, and last what is reserved and not used."""
+    """Predict the improvement of the step's most serious problem.
+
+    The order is failures, wasted attempts, CPU throttling, and unused reservations.
+    """
     current, count, share = step.resources, stats["executions"], stats["reached"] / stats["executions"]
     has_more_memory = current is None or new.size.memory > current.size.memory
     if stats["failed_by_memory"] >= _OUT_OF_MEMORY_MIN and (
         current is None or new.memory_max > current.memory_max
     ):
-        # How much they need is not known: twice as much is taken to cure one in four at least.
+        # The memory that they need is unknown. Doubling it is assumed to fix at least one in four.
         avoided = stats["failed_by_memory"]
         low, high = wilson(stats["failed"] - avoided, count, Z_90)[0], (stats["failed"] - avoided / 4) / count
         text = (
@@ -178,7 +184,7 @@ def _predict(
             "attempts", step.step, before, low, before - avoided / 2, min(avoided, share), text
         )
     cpu, was_cpu = new.size.millicpu / 1000, current.size.millicpu / 1000
-    # A step that computes on one processor gains nothing from a second.
+    # A single-threaded step gains nothing from a second CPU.
     if needs.cpu.is_more and was_cpu < 1 and cpu > was_cpu:
         gain_s = min(stats["computed_s"] / was_cpu, stats["held_s"]) * (1 - was_cpu / min(cpu, 1))
         before, is_throttled = stats["took_s"], stats["computed_s"] <= 1.1 * was_cpu * stats["held_s"]
@@ -190,7 +196,7 @@ def _predict(
         return None
     margin = Z_90 * math.hypot(stats["deviation_s"] * math.sqrt(2 / count), _DRIFT * stats["held_s"])
     slower_s = stats["computed_s"] * max(1 / min(cpu, 1) - 1 / min(was_cpu, 1), 0)
-    if was_cpu > 1 and stats["computed_s"] > stats["held_s"] / 2:  # it may use several at moments
+    if was_cpu > 1 and stats["computed_s"] > stats["held_s"] / 2:  # It may use several CPUs at times.
         slower_s = max(slower_s, stats["computed_s"] * (1 / cpu - 1 / was_cpu))
     shortest, longest = max(stats["held_s"] - margin, 0), stats["held_s"] + margin + slower_s
     gib = new.size.memory / GIB

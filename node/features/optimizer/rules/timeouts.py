@@ -1,4 +1,4 @@
-"""A timeout from the longest attempt that still completed, where attempts hang for much longer."""
+"""The `timeouts` rule: shortens a timeout if attempts hang much longer than any successful one took."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ _COMPLETED_MIN: Final = 50
 _COMPLETED_FOR_AUTO: Final = 100
 _HUNG_MIN: Final = 3
 _SHORTEST_S: Final = 1.0
-"""One lost packet costs about as much."""
+"""The shortest suggested timeout. One lost packet costs about this long."""
 _MARGINS: Final = ((1000, 1.9), (200, 3.0), (0, 4.0))
-"""From so many completed attempts on, the timeout is so many times the longest."""
+"""Pairs of (minimum completed attempts, timeout as a multiple of the longest attempt)."""
 _OUTLIER_RATIO: Final = 10
-"""So many times the p95: as the first call of a runner, which loads what the step needs."""
+"""The multiple of the p95 that marks an outlier, such as a runner's first call, which loads dependencies."""
 _GAIN_MIN: Final = 0.05
 
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
-    """A timeout ends a whole task, and is held against the last step of it."""
+    """Yield findings for steps that end a task, because a task's timeout is attributed to its last step."""
     steps = [each for each in context.outline.steps.values() if each.segment.effect != "wait"]
     failing = f"count(*) FILTER (status <> 'completed' AND ran_s + queued_s > {_SHORTEST_S}) >= {_HUNG_MIN}"
     for step in context.busiest((each for each in steps if each.task_steps[-1] == each.id), failing):
@@ -46,7 +46,7 @@ def _suggest_timeout(
     context: RuleContext, step: OutlineStep, timeout: EffectiveTimeout
 ) -> RuleFinding | None:
     def with_as_much_time(each: OutlineStep) -> Hashable:
-        """Where it had less, the longest were cut off."""
+        """Return a key that excludes versions with a shorter timeout, which cut off the longest attempts."""
         other = effective_timeout(each, context.outline.level)
         return work_signature(each), each.id != step.id or (
             other is not None and other.seconds >= timeout.seconds
@@ -58,7 +58,7 @@ def _suggest_timeout(
     if new_s is None:
         return None
     ran = _run_time_sql(timeout)
-    # one that was cut off just behind the limit might have been about to complete
+    # An attempt that was cut off just after the new limit might have been about to complete.
     is_hung = f"status <> 'completed' AND {ran} > {2 * new_s * 0.95:g}"
     result = context.query(f"""\
 WITH attempts AS (
@@ -116,7 +116,10 @@ FROM (SELECT *, lag(hung) OVER (ORDER BY ready_at, execution_id, seq) AS follows
 
 
 def _candidate_timeouts_s(context: RuleContext, step: OutlineStep, where: str) -> list[float]:
-    """The safest first; none if too few have completed. Of summed loops only those that were tried again have rows."""
+    """Return the possible timeouts, safest first, or none if too few attempts completed.
+
+    Attempts in summarized loops are not counted, because only the retried ones have rows.
+    """
     found = context.tables.rows(
         "SELECT step, count(*) FILTER (NOT coalesce(in_summed_loop, false)), max(ran_s), "  # noqa: S608
         "quantile_disc(ran_s, 0.99), quantile_disc(ran_s, 0.95) "
@@ -127,15 +130,14 @@ def _candidate_timeouts_s(context: RuleContext, step: OutlineStep, where: str) -
         return []
     longest, p99, p95 = (sum(row[at] for row in found) for at in (2, 3, 4))
     margin = next(times for least, times in _MARGINS if count >= least)
-    tail_ratio = min(
-        longest / max(p99, 1e-3), _MARGINS[-1][1]
-    )  # where the longest stands alone, more may follow
+    # If the longest is an outlier, longer ones may follow.
+    tail_ratio = min(longest / max(p99, 1e-3), _MARGINS[-1][1])
     margins = [max(margin, tail_ratio), *[_MARGINS[0][1]] * (longest >= _OUTLIER_RATIO * p95)]
     return [round_up(max(longest * each, _SHORTEST_S)) for each in margins]
 
 
 def _run_time_sql(timeout: EffectiveTimeout) -> str:
-    """What was ended with its runner, or stopped, has reported no time of its own."""
+    """Return SQL for an attempt's run time. It is estimated for killed or stopped attempts, which report none."""
     whole = "ran_s + queued_s" if timeout.where == "node" else f"least(ran_s + queued_s, {timeout.seconds:g})"
     is_silent = "ran_s = 0 AND (error_code = 'timeout' OR status = 'stopped' AND node IS NOT NULL)"
     return f"if({is_silent}, {whole}, ran_s)"
@@ -144,13 +146,13 @@ def _run_time_sql(timeout: EffectiveTimeout) -> str:
 def _edits(
     context: RuleContext, step: OutlineStep, timeout: EffectiveTimeout, new_s: float
 ) -> list[SetField]:
-    """The timeout that is in force is changed, so that the error stays the same."""
+    """Return edits that change the effective timeout, so that the error code stays the same."""
     outline = context.outline
     if timeout.where == "http" and outline.level > 1:
         return [set_field(step.id, "data.timeout", duration_literal(new_s))]
     if (guard := outline.guard_of(step, "timeout")) is not None:
         return [set_field(guard.id, "data.timeout", duration_literal(new_s))]
-    # a policy parts the task, and any function of the user's in it may be the one that hangs
+    # Adding a policy splits the task, and any user function in it may be the one that hangs.
     is_split = outline.level > 1 or step.effect == "pure"
     others = [id for id in step.task_steps[:-1] if is_split and outline.steps[id].python]
     return [set_field(id, "policy.timeout_s", new_s) for id in (*others, step.id)]

@@ -1,6 +1,8 @@
-"""What if: recorded arrivals, times and failures go through the real scheduler, in virtual time.
+"""The what-if simulator: replays recorded arrivals, durations and failures through the real scheduler.
 
-Read comparing.py first. It reads executions (recording.py) and the work beside them (beside.py), finds the workers
-that there were (stations.py), and replays twice: flow.py takes executions through a definition (course.py), cluster.py
-their tasks through the scheduler. load.py knows what services were seen to bear.
+Read `comparison.py` first. It loads the executions (`recording.py`) and the other work on their workers
+(`background_work.py`), reconstructs the workers (`workers.py`), and replays everything twice in virtual time.
+
+`simulator.py` moves executions through a definition (`workflow_model.py`), and `cluster.py` moves their tasks through
+the scheduler. `service_load.py` models the load that external services were observed to handle.
 """

@@ -1,4 +1,4 @@
-"""What is asked of the tables for a what-if."""
+"""The analytics queries of a what-if simulation."""
 
 from __future__ import annotations
 
@@ -22,13 +22,16 @@ from node.language.messages import ControlPlan
 
 
 def attempt_budget(scenario: WhatIfScenario, nodes: tuple[SimulationMember, ...]) -> int:
-    """So many are read: a replay takes its time by its arrivals, and each hand-out by the workers."""
+    """Return how many attempts to read.
+
+    The budget shrinks as arrivals and workers increase, because both make a replay slower.
+    """
     workers = max(scenario.workers or 0, sum(node.takes_work and node.slots > 0 for node in nodes))
     return int(replayed_attempts_max / ((1 + max(scenario.rate, 1.0)) / 2) / max((workers + 20) / 30, 1.0))
 
 
 class SimulateScenario(AnalyticsQuery[SimulationResult], frozen=True, tag="WhatIf"):
-    """See Paper. Raises RequestInvalid."""
+    """Runs a `WhatIfSimulation` for one scenario. Raises `RequestInvalid`."""
 
     workflow: str
     version: int
@@ -63,7 +66,7 @@ class SimulateScenario(AnalyticsQuery[SimulationResult], frozen=True, tag="WhatI
 
 
 class ReadBackgroundWork(AnalyticsQuery[BackgroundWork], frozen=True, tag="WorkBeside"):
-    """For a node to ask of all tenants, and to put into a `WhatIf`. It goes to no caller."""
+    """Reads the background work of all tenants for `SimulateScenario`. No caller ever sees the result."""
 
     asked: ReplaySelection
 

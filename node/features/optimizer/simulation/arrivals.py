@@ -1,4 +1,4 @@
-"""More arrivals than were recorded, or fewer, at the same times of day and in the same bursts."""
+"""Scales the recorded arrivals up or down, and preserves their times of day and their bursts."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ _CHUNK_SIZE: Final = 256
 
 
 def scale_arrivals(times: Sequence[float], rate: float) -> list[tuple[float, int]]:
-    """(when, which of the recorded ones), in order. A copy of some arrivals in a row begins in their midst and goes
-    round: it fills the same stretch of time with the same bursts, and is independent of them from moment to moment."""
+    """Return the scaled arrivals as sorted pairs of (time, index of the recorded arrival).
+
+    Each extra copy of a chunk of arrivals is rotated. It covers the same period with the same bursts, but they do not
+    coincide with the original ones.
+    """
     rng = random.Random(2)  # noqa: S311
     copies = math.ceil(rate)
     found = []

@@ -1,7 +1,7 @@
-"""Which steps of a replayed execution run, what their attempts take, and what follows a failure.
+"""Decides which steps of a replayed execution run, how long they take, and what follows a failure.
 
-No step is run. Ports are taken as they were; where the replay leaves the recording, as when another attempt cures a
-failure, a step takes what it took in some other execution.
+No step is really run, and branches are taken as recorded. The replay can diverge from the recording, for example when
+an extra retry succeeds. A step then takes its duration from another execution.
 """
 
 from __future__ import annotations
@@ -30,22 +30,25 @@ _HANGS_S: Final = WorkerSettings().task_wall_s_max
 _INSTANT_ATTEMPT: Final = AttemptRecording(0.0)
 
 AttemptSource = tuple[ExecutionRecording, ItemPath]
-"""Whose attempts a step has."""
+"""The recorded execution and loop path that a step's attempts come from."""
 
 
 class ReplayCursor:
-    """One execution on its way through a definition."""
+    """Tracks the progress of one replayed execution against its recording."""
 
     __slots__ = ("failures", "has_diverged", "record")
 
     def __init__(self, record: ExecutionRecording) -> None:
         self.record = record
-        self.failures: dict[tuple[str, ItemPath], tuple[int, AttemptRecording]] = {}  # (how many, the last)
-        self.has_diverged = record.has_failures  # the recording may not tell which steps follow
+        self.failures: dict[tuple[str, ItemPath], tuple[int, AttemptRecording]] = {}  # (count, last failure)
+        self.has_diverged = record.has_failures  # The recording may not show which steps follow.
 
 
 class AttemptSampler:
-    """For one replay of `recording`, which was made with `recorded`, through `course`."""
+    """Supplies the attempts for one replay of `recording` through `model`.
+
+    `recorded` is the definition that the recorded executions used.
+    """
 
     def __init__(
         self,
@@ -67,11 +70,11 @@ class AttemptSampler:
                 self._ports.setdefault(step, {})[port] = successors
         self._last_taken: dict[tuple[str, str], tuple[object, bool]] = {}
         self.without_times: Final[set[str]] = set()
-        """Steps that were reached, and have never run."""
+        """Steps that the replay reached, but that have no recorded attempts."""
         self.never_retried: Final[set[str]] = set()
-        """Steps that were tried again after an error that no recorded attempt has followed."""
+        """Steps that the replay retried after an error that was never retried in the recording."""
         self.hung: Final[set[str]] = set()
-        """Steps that were given longer than the timeout that had ended them."""
+        """Steps that timed out in the recording, and were given more time in the replay."""
 
     def steps_of(
         self,
@@ -80,7 +83,10 @@ class AttemptSampler:
         path: ItemPath,
         results: dict[str, AttemptSource | None],
     ) -> list[tuple[str, AttemptSource]]:
-        """Those that run. They are put into `results`, in which None is a failure that was caught."""
+        """Return the steps of the segment that run, and add them to `results`.
+
+        In `results`, None stands for a caught failure.
+        """
         found, own = [], (cursor.record, path)
         for step in segment.steps:
             has_run = (step, path) in cursor.record.visits
@@ -94,7 +100,7 @@ class AttemptSampler:
     def next(
         self, cursor: ReplayCursor, step: str, path: ItemPath, source: AttemptSource
     ) -> AttemptRecording:
-        """The attempt of a step whose turn it is."""
+        """Return the step's next attempt."""
         attempts = source[0].visits.get((step, source[1]))
         if attempts is None:
             return self._unrecorded(step)
@@ -108,18 +114,18 @@ class AttemptSampler:
         return self._as_altered(step, attempt) if step in self._altered else attempt
 
     def sample_duration_s(self, step: str) -> float:
-        """What some first attempt of it took."""
+        """Return the duration of a randomly chosen first attempt of the step."""
         return self._sample_first(step).ran_s
 
     def record_failure(
         self, cursor: ReplayCursor, step: str, path: ItemPath, attempt: AttemptRecording
     ) -> None:
-        """This attempt has."""
+        """Record that the attempt failed."""
         cursor.has_diverged = True
         cursor.failures[step, path] = cursor.failures.get((step, path), (0,))[0] + 1, attempt
 
     def pause_s(self, step: str, attempt: AttemptRecording, failures: int) -> float | None:
-        """Until the attempt that follows this failure, which is number `failures`; None: none does."""
+        """Return the retry delay after failure number `failures`, or None if there is no retry."""
         policy = self._model.steps[step].policy.retry or _NO_RETRY
         recorded_step = self._recorded.steps.get(step)
         before = (recorded_step.policy.retry if recorded_step is not None else None) or _NO_RETRY
@@ -162,7 +168,10 @@ class AttemptSampler:
     def _is_taken(
         self, cursor: ReplayCursor, step: str, port: str, path: ItemPath, result: AttemptSource
     ) -> bool:
-        """Each of the steps behind a port asks, and the answer looks at all of them."""
+        """Return whether the port is taken.
+
+        The result is cached, because every step after the port needs it, and computing it inspects all of them.
+        """
         cache_key, last = (
             (id(cursor.record), path, id(result[0]), result[1]),
             self._last_taken.get((step, port)),
@@ -174,8 +183,11 @@ class AttemptSampler:
     def _has_taken(
         self, cursor: ReplayCursor, step: str, port: str, path: ItemPath, result: AttemptSource
     ) -> bool:
-        """A recorded step has taken a port if all behind that have run. One that never ran leads where the recording
-        goes on, or else through its first port."""
+        """Infer from the recording whether the step took the port.
+
+        A recorded step took a port if all steps connected to that port ran. A step without history takes the port where
+        the recording continues, or else its first port.
+        """
         if self._model.segment_of[step].loop and self._model.segment_of[step].steps[0] == step:
             return True
         if step in self._recording.visits:
@@ -202,7 +214,7 @@ class AttemptSampler:
     def _sample_retry(
         self, step: str, attempts: list[AttemptRecording], failures: int, last: AttemptRecording
     ) -> AttemptRecording:
-        """One more than were recorded."""
+        """Return an attempt that goes beyond the recorded ones."""
         if not attempts[-1].code:
             return self._sample_first(step)
         if similar := self._recording.retries_after(step, last.code, failures):
@@ -242,7 +254,7 @@ class AttemptSampler:
 
 
 def _timeout_step(model: WorkflowModel, segment: SegmentModel) -> str:
-    """The step that a timeout is about."""
+    """Return the step that the segment's timeout applies to."""
     return segment.steps[0 if model.steps[segment.steps[0]].effect == "wait" else -1]
 
 

@@ -1,4 +1,4 @@
-"""The other work, in a replay: it comes when it came, and a child when its parent starts it."""
+"""Replays background work at its recorded times. A child execution starts when its parent starts it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.features.optimizer.simulation.workers import RecordedWorkers, WorkerPr
 from node.language.messages import ControlPlan, Resources, SegmentPlan, StepPolicy
 
 _SYNTHETIC_LABEL_PREFIX: Final = "\n"
-"""Before the name of a label that no real node has."""
+"""The prefix of generated label names, which no real node can have."""
 
 
 class _Run:
@@ -32,7 +32,10 @@ class _Run:
 
 
 class BackgroundReplay:
-    """Its labels are not recorded: a task goes to nodes like those that its step ran on, while there are any."""
+    """Creates the virtual cluster, and runs the background work on it.
+
+    Required labels are not recorded. A task therefore goes to the kinds of node that ran its step, if any remain.
+    """
 
     def __init__(
         self,
@@ -73,14 +76,16 @@ class BackgroundReplay:
         self._number = 0
 
     def schedule_arrivals(self, awaited: set[str]) -> None:
-        """All but these children."""
+        """Schedule all background executions, except the child executions in `awaited`."""
         for other in self._others:
             if other.child not in awaited:
                 self.cluster.call_at(other.tasks[0].ready, self._start, (other, 0.0, None))
 
     def start_child(self, id: str, recorded_at: float, on_end: Callable[[float], None]) -> bool:
-        """`then` is told, when its last task has ended, how long after its start that was in the recording. False: it
-        has held no slot."""
+        """Start a child execution. Return False if it never occupied a slot.
+
+        When its last task ends, `on_end` is called with the recorded time from the child's start to that point.
+        """
         other = self._children.get(id)
         if other is not None:
             took_s = max(task.end for task in other.tasks) - recorded_at

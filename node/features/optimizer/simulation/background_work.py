@@ -1,7 +1,7 @@
-"""Which executions are replayed, and the other work that had the same workers meanwhile.
+"""Selects the executions to replay, and reads the background work that shared their workers.
 
-Other work has no definition here, and no name: a task follows the one of its execution that had ended last before it,
-and holds a slot for as long as it did.
+Background work is anonymous and has no definition. Each task follows the task of its execution that ended last before
+it, and occupies a slot for its recorded duration.
 """
 
 from __future__ import annotations
@@ -17,17 +17,20 @@ from node.language.messages import ResourceSize
 from node.language.policies.resources import CPU, MEMORY
 
 TASK_DURATION_S_MIN: Final = 0.0005
-"""Shorter tasks keep nobody waiting."""
+"""Tasks shorter than this are ignored, because they cause no noticeable wait."""
 _NEAR_S: Final = 5.0
 _BEFORE_S: Final = 60.0
 _PIECES_MAX: Final = 100
-"""Of a loop that is summed up."""
+"""The most tasks that a summarized loop is split into."""
 _NEVER: Final = 4 * 10**15
 _GIB: Final = 1024**3
 
 
 class ReplaySelection(Struct, frozen=True):
-    """The runs of a version that ended in a period. `tenant`: where the tables have several."""
+    """Selects the executions of a version that ended in a period.
+
+    `tenant` is needed if the tables hold several tenants.
+    """
 
     workflow: str
     version: int
@@ -39,7 +42,10 @@ class ReplaySelection(Struct, frozen=True):
 
 
 class CompetingTask(Struct, frozen=True, gc=False):
-    """A task. `after`: the one that it followed; -1: none. `lane`: its place in `Beside.lanes`."""
+    """A task of the background work.
+
+    `after` is the index of its predecessor, or -1. `lane` is an index into `BackgroundWork.lanes`.
+    """
 
     ready: float
     begin: float
@@ -50,7 +56,7 @@ class CompetingTask(Struct, frozen=True, gc=False):
 
 
 class CompetingLane(Struct, frozen=True):
-    """`nodes`: all that ran its step."""
+    """The scheduling requirements of a background step. `nodes` lists all nodes that ran it."""
 
     queue: str
     size: ResourceSize | None
@@ -58,7 +64,10 @@ class CompetingLane(Struct, frozen=True):
 
 
 class CompetingExecution(Struct, frozen=True):
-    """An execution. `child`: its id, if a replayed one has started it. `flow`: a number for its tenant, 0 for ours."""
+    """An execution of the background work.
+
+    `child` is its ID if a replayed execution started it. `flow` numbers its tenant; 0 is the replayed tenant.
+    """
 
     child: str
     flow: int
@@ -67,8 +76,11 @@ class CompetingExecution(Struct, frozen=True):
 
 
 class BackgroundWork(Struct, frozen=True):
-    """`first`: (microseconds, number) of the acceptance of the first execution that is replayed. `count`: of the whole
-    period; `is_cut`: earlier ones are left out for a bound."""
+    """The range of executions to replay, and the other work that ran during it.
+
+    `first` is (accepted time in microseconds, number) of the first replayed execution. `count` covers the whole period.
+    `is_cut` means that a limit excluded earlier executions.
+    """
 
     first: tuple[int, int] = (0, 0)
     count: int = 0
@@ -80,8 +92,10 @@ class BackgroundWork(Struct, frozen=True):
 def replayed_executions_sql(
     selection: ReplaySelection, first: tuple[int, int] | None
 ) -> tuple[str, list[Any]]:
-    """A SELECT of the executions to replay, and its values. What people or a time limit have ended, or brought back, is
-    other work."""
+    """Return the SELECT statement for the executions to replay, and its parameters.
+
+    Executions that a user or a time limit ended, and those that were retried or rerun, count as background work.
+    """
     sql, values = _version_sql(selection)
     sql += (
         " AND retries = 0 AND origin IS NULL AND attempts BETWEEN 1 AND ?"
@@ -106,8 +120,11 @@ def _version_sql(selection: ReplaySelection) -> tuple[str, list[Any]]:
 
 
 def read_background_work(tables: AnalyticsTables, selection: ReplaySelection) -> BackgroundWork:
-    """The last executions that fit into the bounds, one after the other. With too much other work, that counts which
-    was near to one of them; if that is too much as well, they are fewer."""
+    """Select the latest consecutive executions that fit the limits, and read their background work.
+
+    If there is too much background work, only tasks close in time to a selected execution count. If that is still too
+    much, fewer executions are selected.
+    """
     sql, values = _version_sql(selection)
     [(count,)] = tables.rows(f"SELECT count(*) FROM ({sql})", *values)  # noqa: S608
     sql, values = replayed_executions_sql(selection, None)
@@ -130,7 +147,7 @@ def read_background_work(tables: AnalyticsTables, selection: ReplaySelection) ->
     if len(found) > limit:
         found = _read_tasks(tables, selection, first, until, limit, is_near=True)
     if len(found) > limit:
-        # The executions that are given up for it become other work themselves.
+        # The executions that are dropped here become background work.
         oldest = found[limit // 2][0] * 1e6
         first = min((row[:2] for row in fitting if row[0] >= oldest), default=fitting[0][:2])
         found = _read_tasks(tables, selection, first, until, limit, is_near=True)
@@ -148,7 +165,7 @@ def _read_tasks(
     *,
     is_near: bool,
 ) -> list[tuple[Any, ...]]:
-    """The last first, and one more than `most` at the most."""
+    """Return up to `limit + 1` background tasks, newest first."""
     own, values = replayed_executions_sql(selection, first)
     since = first[0] / 1e6 - _BEFORE_S
     near = (
@@ -180,7 +197,7 @@ def _read_tasks(
 def _group_tasks(
     rows: list[tuple[Any, ...]], own_tenant: str
 ) -> tuple[list[CompetingLane], list[CompetingExecution]]:
-    """Of tasks in the order in which they became ready."""
+    """Group task rows, which are sorted by ready time, into lanes and executions."""
     nodes: dict[tuple[str, ...], set[str]] = {}
     for *_, tenant, _, workflow, step, _, _, node in rows:
         nodes.setdefault((tenant, workflow, step), set()).add(node)

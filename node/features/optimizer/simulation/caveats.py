@@ -1,4 +1,4 @@
-"""Why a change gets no answer, and what an answer assumes: in words for people."""
+"""User-facing explanations of why a scenario has no prediction, and of what a prediction assumes."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ _REPLAYED_FIELDS: Final = frozenset({"max_concurrency", "tolerated_failures", "t
 
 
 def format_step_names(steps: Iterable[str]) -> str:
-    """The first few."""
+    """Return the first few step names, and the count of the rest."""
     names = sorted(steps)
     more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
     return ", ".join(names[:_NAMED_MAX]) + more
 
 
 def format_seconds(value: float) -> str:
-    """With three digits at the most, unless it has more before the point."""
+    """Format a duration with up to three significant digits, or as whole seconds if it is longer."""
     return f"{value:,.0f} s" if value >= 100 else f"{value:.3g} s" if value >= 0.001 else f"{value:.4f} s"
 
 
 def missing_data_reason(recording: WorkloadRecording, recorded: WorkflowModel, model: WorkflowModel) -> str:
-    """If the tables lack what a changed definition needs."""
+    """Return why the recorded data is not enough for the changed definition, or an empty string."""
     if model.workflow_limits.unknown not in ((), recorded.workflow_limits.unknown):
         return "the limit of the workflow goes by a key of its inputs, and inputs are not in the tables"
     for step, segment in model.segment_of.items():
@@ -69,10 +69,10 @@ def unobserved_load_reason(
     model: WorkflowModel,
     load_factor: float,
 ) -> str:
-    """If a replay puts a load on a service that it was never seen under.
+    """Return how the replay exceeds the observed load of a service, or an empty string.
 
-    A bound in a definition is there for the service, so a higher one needs calls that were seen as many at once. More
-    workers need that only of a service that is known to get slower.
+    A concurrency limit in a definition protects the service, so raising it requires that such concurrency was observed.
+    Adding workers requires that only for a service that is known to slow down under load.
     """
     load_factor = load_factor if service.curve is None else 1.0
     if why := service.excess_rate_reason(calls, history, load_factor):
@@ -103,7 +103,7 @@ def _is_looser(before: SimulatedLimits, after: SimulatedLimits) -> bool:
 def definition_assumptions(
     recording: WorkloadRecording, recorded: WorkflowModel, model: WorkflowModel
 ) -> Iterator[str]:
-    """What is assumed of a changed one."""
+    """Yield the assumptions that the simulation makes about a changed definition."""
     both = {
         step: (recorded.steps[step], model.steps[step]) for step in model.steps if step in recording.visits
     }
@@ -137,7 +137,7 @@ def definition_assumptions(
 def service_assumptions(
     services: Mapping[str, ServiceProfile], calls: Mapping[str, list[ServiceCall]]
 ) -> Iterator[str]:
-    """What is assumed of them."""
+    """Yield the assumptions that the simulation makes about external services."""
     for step, service in list(services.items())[:_NAMED_MAX]:
         if (
             calls.get(step)
@@ -152,7 +152,7 @@ def service_assumptions(
 def steps_without_history(
     recording: WorkloadRecording, model: WorkflowModel, takes_s: Mapping[str, float]
 ) -> list[str]:
-    """Steps without times."""
+    """Return the steps for which no duration is known."""
     return [
         step.id
         for step in model.steps.values()
@@ -162,7 +162,7 @@ def steps_without_history(
 
 
 def takes_time(model: WorkflowModel, step: str) -> bool:
-    """All but built-in steps that only compute may."""
+    """Return whether the step may take noticeable time. Only pure built-in steps do not."""
     outline_step = model.steps[step]
     return bool(outline_step.python) or outline_step.effect != "pure" or outline_step.type in LOOPS
 

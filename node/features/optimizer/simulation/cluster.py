@@ -1,4 +1,7 @@
-"""A cluster in virtual time: the leader's own scheduler and windows, and workers that let the recorded times pass."""
+"""A cluster in virtual time, with the leader's real scheduler and prefetch windows.
+
+Its workers run nothing. They only wait for the recorded durations.
+"""
 
 from __future__ import annotations
 
@@ -25,16 +28,16 @@ from node.worker.settings import WorkerSettings
 _SETTINGS: Final = Settings()
 _WORKER: Final = WorkerSettings()
 _TASK_SWITCH_S: Final = 0.0002
-"""Of a runner between two tasks."""
+"""The time that a runner needs between two tasks."""
 _HEDGE_BUDGET_MAX: Final = 10.0
 
 
 class SimulationTooLarge(Exception):
-    """A replay has more than it may. Its text says of what."""
+    """Raised when a simulation exceeds a limit. The message names the limit."""
 
 
 class SimulatedService:
-    """The service of a step. With a curve, its calls go on more slowly the more there are."""
+    """The external service that a step calls. If it has a curve, calls slow down as concurrency rises."""
 
     __slots__ = ("at", "calls", "curve", "done", "due", "open", "timer_generation")
 
@@ -42,14 +45,18 @@ class SimulatedService:
         self.curve = curve
         self.calls: list[ServiceCall] = []
         self.open = 0
-        self.done = 0.0  # of each call, in seconds without others
-        self.at = 0.0  # when that was so
+        self.done = 0.0  # Progress of each call, in seconds at no load.
+        self.at = 0.0  # When `done` was last updated.
         self.due: list[tuple[float, int, _RunningTask]] = []
-        self.timer_generation = 0  # of its alarm: earlier ones do not count
+        self.timer_generation = 0  # Timers of earlier generations are ignored.
 
 
 class SimulatedTask:
-    """`then` gets it when it has ended, unless it is stopped. `hedge`: (after how long, what the second one takes)."""
+    """A task in the simulation.
+
+    `on_end` is called with the task when it ends, unless it was stopped. `hedge` is the delay before the hedged
+    attempt, and that attempt's duration.
+    """
 
     __slots__ = (
         "awaits",
@@ -88,11 +95,11 @@ class SimulatedTask:
         self.starts_within_s: float | None = None
         self.running: tuple[_RunningTask, ...] = ()
         self.is_over = False
-        self.is_overdue = False  # no worker has taken it in time
+        self.is_overdue = False  # No worker took it in time.
 
 
 class _SimulatedWorker:
-    """A worker. As a sink it takes nothing: `assign` says who gets what."""
+    """A worker in the simulation. Its sink methods do nothing, because `assign` returns the assignments."""
 
     __slots__ = ("runners", "window", "worker")
 
@@ -105,7 +112,7 @@ class _SimulatedWorker:
         self.worker.offer = profile.offer
 
     def submit(self, tasks: list[TaskFrame]) -> None:
-        """See Workers."""
+        """Do nothing, because `VirtualCluster` delivers the tasks."""
 
     def give_back(self, key: AttemptKey, *, cancelled: bool) -> None:
         """Do nothing, because every task starts as soon as it arrives."""
@@ -113,7 +120,7 @@ class _SimulatedWorker:
     def cancel(
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
     ) -> None:
-        """See Workers."""
+        """Do nothing, because `VirtualCluster` stops the tasks."""
 
 
 class _RunningTask:
@@ -131,7 +138,7 @@ class _RunningTask:
 
 
 def stub_execution(number: int, priority: int) -> Execution:
-    """As much of one as the scheduler looks at."""
+    """Return an execution that has only the fields that the scheduler reads."""
     return Execution(
         0, (), bytearray(), 0, {}, {}, {}, None, id=str(number), number=number, plan=b"", workflow_id="",
         workflow_version=None, created_at=0.0, context=None, priority=priority, tags={}, tenant="", journal=[],
@@ -139,7 +146,10 @@ def stub_execution(number: int, priority: int) -> Execution:
 
 
 class VirtualCluster:
-    """Owner of the clock. `labels`: further ones of workers, by id. `way_s`: the usual one to them and back."""
+    """Runs the simulation's event loop, and owns its clock.
+
+    `labels` has extra labels by worker ID. `round_trip_s` is the typical round trip to a worker.
+    """
 
     def __init__(
         self,
@@ -171,16 +181,16 @@ class VirtualCluster:
 
     @property
     def unassigned(self) -> list[SimulatedTask]:
-        """After `run`: those that no worker takes."""
+        """The tasks that no worker accepted. Read this after `run`."""
         return list(self._waiting.values())
 
     def call_at(self, time: float, action: Callable[[Any], None], argument: Any) -> None:
-        """Those of the same time in the order of these calls."""
+        """Schedule an action. Actions with the same time run in the order in which they were scheduled."""
         self._number += 1
         heapq.heappush(self._events, (time, self._number, action, argument))
 
     def run(self) -> None:
-        """Until nothing is left to happen. Raises TooMuch."""
+        """Process events until none remain. Raises `SimulationTooLarge`."""
         events, pop = self._events, heapq.heappop
         while events:
             now, _, action, argument = pop(events)
@@ -193,13 +203,13 @@ class VirtualCluster:
                     self._dispatch()
 
     def count_task(self) -> None:
-        """One more task, or attempt without one. Raises TooMuch."""
+        """Count one task, or one attempt that needs no task. Raises `SimulationTooLarge`."""
         self._tasks += 1
         if self._tasks > self._tasks_max:
             raise SimulationTooLarge(f"{self._tasks_max:,} tasks (limit: replayed_attempts_max)")
 
     def ready(self, execution: Execution, program: Program, segment: int) -> ReadyAttempt:
-        """Of an attempt with a key of its own. Raises TooMuch."""
+        """Return a scheduler entry for a new attempt with a unique key. Raises `SimulationTooLarge`."""
         self.count_task()
         attempt = Attempt(segment, self._tasks, since=self.now)
         scope = LoopBody(
@@ -208,7 +218,7 @@ class VirtualCluster:
         return ReadyAttempt(execution, scope, attempt, self._tasks, program)
 
     def push(self, task: SimulatedTask) -> None:
-        """It may be handed out."""
+        """Queue the task for dispatch."""
         if task.is_over:
             return
         ready = task.ready
@@ -228,7 +238,7 @@ class VirtualCluster:
             self.call_at(self.now + task.starts_within_s + 1e-6, self._overdue, task)
 
     def stop(self, task: SimulatedTask) -> None:
-        """Wherever it is."""
+        """Stop the task, whether it is queued or running."""
         task.is_over = True
         if self._waiting.pop(task.key, None) is not None:
             self._scheduler.withdraw(task.key)
@@ -270,7 +280,7 @@ class VirtualCluster:
                     self.call_at(self.now + task.hedge[0], self._hedge, task)
 
     def _hedge(self, task: SimulatedTask) -> None:
-        """As hedges.py: only what would stand idle is used, and no more than the share."""
+        """Start a hedged attempt as the leader would: only on idle capacity, and within the hedge share."""
         if task.is_over or task.hedge is None:
             return
         scheduler, ready = self._scheduler, task.ready
@@ -294,7 +304,7 @@ class VirtualCluster:
         else:
             cost_s = task.ready.program.costs_s[task.key[1]]
             running.cost_s = UNKNOWN_COST_US / 1e6 if cost_s == UNKNOWN_COST_S else cost_s
-            if task.pushed_at < self.now:  # a report has made room for it: half of a way passes again
+            if task.pushed_at < self.now:  # A report freed capacity for the task, so add half a round trip.
                 self.call_at(self.now + self._round_trip_s / 2, self._arrive, running)
             else:
                 self._arrive(running)
@@ -336,7 +346,7 @@ class VirtualCluster:
             self._end(service.due[0][2])
 
     def _end(self, running: _RunningTask) -> None:
-        """As reports.py."""
+        """Finish a task, with the same bookkeeping as the leader does for a worker's report."""
         if running.is_over:
             return
         task, pool, now = running.task, running.pool, self.now

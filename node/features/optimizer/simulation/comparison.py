@@ -1,4 +1,4 @@
-"""A change is held against what was recorded: first that is replayed as it was, then with the change."""
+"""Predicts the effect of a scenario by replaying the recording twice: unchanged, and with the change."""
 
 from __future__ import annotations
 
@@ -55,7 +55,10 @@ from node.language.definition import LoadError
 from node.language.messages import ControlPlan
 
 _TASKS_PER_ATTEMPT: Final = 3
-"""A loop's item counts too, and a step that waits goes to a worker twice; a change may bring further attempts."""
+"""The task budget for each recorded attempt.
+
+Loop items count as tasks, a waiting step goes to a worker twice, and a change may add attempts.
+"""
 
 
 class _NoPrediction(Exception):
@@ -70,9 +73,13 @@ class _ReplayResult(NamedTuple):
 
 
 class WhatIfSimulation:
-    """The runs of one version that ended in a period, read once for any number of changes. `payload`: its definition,
-    or the outline of that; `control`: see Outline. `nodes`: the members of the cluster; without them a node has as many
-    slots as it was seen to use. `beside`: the other work, where `tables` do not have all of it."""
+    """Simulates any number of scenarios on one version's executions, which it reads only once.
+
+    - `since`, `until`: the period in which the executions ended.
+    - `payload`: the definition, or its outline. For `control`, see `WorkflowOutline`.
+    - `nodes`: the cluster members. Without them, a node has as many slots as it was observed to use.
+    - `beside`: the background work, if `tables` does not show all of it.
+    """
 
     def __init__(
         self,
@@ -106,7 +113,7 @@ class WhatIfSimulation:
         ]
 
     def what_if(self, scenario: WhatIfScenario) -> SimulationResult:
-        """The same for the same rows. Raises RequestInvalid."""
+        """Simulate a scenario. The same rows always give the same result. Raises `RequestInvalid`."""
         scenario.check()
         model = self._recorded
         if scenario.definition is not None:
@@ -150,7 +157,11 @@ class WhatIfSimulation:
 
     @cached_property
     def _baseline(self) -> _ReplayResult:
-        """Calls pile up when a service is slow for reasons of its own, too: then times do not follow their number."""
+        """The replay of the unchanged recording.
+
+        Calls also pile up when a service is slow for its own reasons, and then latency does not depend on concurrency.
+        So if the replay misses the recording, it is repeated without the latency curves.
+        """
         base = self._replay(WhatIfScenario(), self._recorded)
         if abs(self._baseline_error(base)) > BASELINE_ERROR_MAX and any(
             each.curve for each in self._services.values()
@@ -324,7 +335,10 @@ def _load_errors_as_invalid() -> Iterator[None]:
 
 @contextlib.contextmanager
 def _gc_disabled() -> Iterator[None]:
-    """Hundreds of thousands of objects stay until the end: looking through them again and again doubles the time."""
+    """Pause garbage collection.
+
+    Hundreds of thousands of objects live until the end, and scanning them repeatedly doubles the run time.
+    """
     was_enabled = gc.isenabled()
     gc.disable()
     try:

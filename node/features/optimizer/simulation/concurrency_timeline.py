@@ -1,4 +1,4 @@
-"""How many of some spans of time were under way at once."""
+"""Counts how many time spans overlap at any time."""
 
 from __future__ import annotations
 
@@ -7,7 +7,10 @@ from collections.abc import Iterable
 
 
 class ConcurrencyTimeline:
-    """Of spans (begin, end). Means are used, and no moments: a recorded end is late by the way of its report."""
+    """The concurrency of (start, end) spans over time.
+
+    Prefer means to instant values, because a recorded end is late by the transit time of its report.
+    """
 
     __slots__ = ("_levels", "_sums", "_times")
 
@@ -26,16 +29,16 @@ class ConcurrencyTimeline:
 
     @property
     def peak(self) -> int:
-        """The most."""
+        """The highest concurrency."""
         return max(self._levels, default=0)
 
     def at(self, time: float) -> int:
-        """With those that begin then."""
+        """Return the concurrency at a time, including spans that start at that time."""
         at = bisect_right(self._times, time) - 1
         return self._levels[at] if at >= 0 else 0
 
     def mean(self, since: float, until: float) -> float:
-        """0 for no time."""
+        """Return the mean concurrency in a period, or 0 if the period is empty."""
         return (self._integral(until) - self._integral(since)) / (until - since) if until > since else 0.0
 
     def _integral(self, until: float) -> float:

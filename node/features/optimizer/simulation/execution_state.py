@@ -1,4 +1,4 @@
-"""What a replay keeps of an execution while it is under way. flow.py owns all of it."""
+"""The state of a running execution in a replay. `simulator.py` owns all of it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.features.optimizer.simulation.workflow_model import SegmentModel
 
 
 class SimulatedExecution(ReplayCursor):
-    """An execution. `ended` is infinite until it has."""
+    """An execution in a replay. `ended` is infinite while it is running."""
 
     __slots__ = ("accepted", "attempts", "ended", "execution", "has_failed", "root", "ticket")
 
@@ -28,7 +28,7 @@ class SimulatedExecution(ReplayCursor):
 
 
 class SimulatedScope:
-    """The root, or the body of a loop for one item."""
+    """The root scope of an execution, or the body of a loop for one item."""
 
     __slots__ = ("is_over", "jobs", "joins", "left", "loop", "path", "results", "run")
 
@@ -44,7 +44,7 @@ class SimulatedScope:
 
 
 class SegmentJob:
-    """An open segment. `made`: the attempt of `step`, the last one that runs in this attempt of the segment."""
+    """A running segment. `attempt` belongs to `step`, the last step that runs in the segment's current attempt."""
 
     __slots__ = (
         "attempt",
@@ -69,7 +69,7 @@ class SegmentJob:
     attempt: AttemptRecording
     ran_s: float
     round_trip_s: float
-    # of a loop
+    # Only loops have these attributes.
     items: dict[SimulatedScope, None]
     done: set[int]
     next: int

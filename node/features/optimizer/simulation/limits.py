@@ -1,4 +1,4 @@
-"""`concurrency` and `rate` of policies in a replay, by the rules of run/limits.py."""
+"""Simulates the `concurrency` and `rate` limits of policies, by the same rules as the coordinator."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from node.features.optimizer.simulation.workflow_model import SimulatedLimits
 
 
 class LimitTicket:
-    """One who asks. `go` is called when it may begin, `refuse` in its place, `cancel` to end its execution."""
+    """A request to pass a limit.
+
+    `start` is called when it is admitted, `refuse` if it is rejected, and `cancel` to end its execution.
+    """
 
     __slots__ = ("cancel", "is_over", "limits", "refuse", "start")
 
@@ -30,7 +33,7 @@ class LimitTicket:
 
 
 class SimulatedLimiter:
-    """Of one replay."""
+    """Enforces the concurrency and rate limits in one replay."""
 
     def __init__(self, cluster: VirtualCluster) -> None:
         self._cluster = cluster
@@ -40,7 +43,7 @@ class SimulatedLimiter:
         self._number = 0
 
     def acquire(self, ticket: LimitTicket, priority: int) -> None:
-        """For its slot, then for its moment."""
+        """Queue the ticket for a concurrency slot, and then for the rate limit."""
         if ticket.limits.slot is None:
             self._pace(ticket)
             return
@@ -56,7 +59,7 @@ class SimulatedLimiter:
         self._admit(name)
 
     def release(self, ticket: LimitTicket) -> None:
-        """Whether it has its slot, or waits."""
+        """Release the ticket's slot, or withdraw the ticket if it is still waiting."""
         ticket.is_over = True
         if (slot := ticket.limits.slot) is not None and ticket in self._holders.get(slot[0], ()):
             del self._holders[slot[0]][ticket]

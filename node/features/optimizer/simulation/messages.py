@@ -1,4 +1,4 @@
-"""What is asked of a replay, and what it answers. These travel between nodes: new fields have defaults."""
+"""The inputs, results and limits of a simulation. These are sent between nodes, so new fields need defaults."""
 
 from __future__ import annotations
 
@@ -10,31 +10,34 @@ from node.errors import RequestInvalid
 from node.resource_offer import ResourceOffer
 
 BASELINE_ERROR_MAX: Final = 0.15
-"""By so much the replay of what really happened may miss the recorded p95."""
+"""The largest allowed relative difference between the baseline replay's p95 and the recorded p95."""
 EXECUTIONS_MIN: Final = 20
-"""Fewer have no p95."""
+"""The fewest executions that have a meaningful p95."""
 
 replayed_executions_max: Final = 10_000
-"""Of more, the last ones are replayed."""
+"""The most executions that are replayed. If there are more, the latest are used."""
 replayed_attempts_max: Final = 40_000
-"""Of these executions, those that a higher rate adds included."""
+"""The most attempts that are replayed, including those that a higher rate adds."""
 replayed_steps_max: Final = 2_000_000
-"""Steps and edges that one replay comes by, also those that are skipped or run in one task with others."""
+"""The most steps and edges that one replay visits, including steps that are skipped or share a task."""
 attempts_beside_max: Final = 10_000
-"""Of the other work meanwhile."""
+"""The most attempts of background work that are replayed."""
 paper_workers_max: Final = 200
 paper_slots_max: Final = 1024
-"""Of one worker."""
+"""The most slots of one simulated worker."""
 paper_rate_max: Final = 100.0
-"""Times the recorded arrivals; a hundredth of them at least."""
+"""The largest multiplier of the recorded arrival rate. The smallest is its reciprocal."""
 
 SimulationVerdict = Literal["answered", "too_few", "unlike", "beyond_load", "unknown"]
-"""All but the first promise nothing. `unlike`: the replay of what happened misses it. `unknown`: the change needs what
-was not recorded, has work that no worker takes, or is too much to replay."""
+"""The status of a simulation. Only `answered` comes with a prediction.
+
+`unlike` means that the baseline replay does not match the recording. `unknown` means that the scenario needs unrecorded
+data, has tasks that no worker accepts, or is too large.
+"""
 
 
 class SimulationMember(Struct, frozen=True):
-    """A member as the cluster knows it at present."""
+    """A cluster member in its current state."""
 
     id: str
     slots: int
@@ -46,9 +49,15 @@ class SimulationMember(Struct, frozen=True):
 
 
 class WhatIfScenario(Struct, frozen=True):
-    """None: as it was. `workers`: so many nodes like those that there were. `slots`: of each. `rate`: times the
-    recorded arrivals. `takes_s`: what steps take that never ran, or take instead of what was recorded. `beyond`:
-    for a rule that says so among its assumptions, times the load ever seen that a service with flat times may get."""
+    """The change to simulate. A field that is None keeps its recorded value.
+
+    - `workers`: the number of nodes, modelled on the recorded ones.
+    - `slots`: the slots of each worker.
+    - `rate`: a multiplier of the recorded arrivals.
+    - `takes_s`: step durations that replace missing or recorded ones.
+    - `beyond`: the multiple of its highest observed load that a service with flat latency may get. A rule that sets
+      this must list it as an assumption.
+    """
 
     workers: int | None = None
     slots: int | None = None
@@ -58,7 +67,7 @@ class WhatIfScenario(Struct, frozen=True):
     beyond: float = 1.0
 
     def check(self) -> None:
-        """Raises RequestInvalid."""
+        """Raise `RequestInvalid` if a value is out of range."""
         for name, number, limit in (
             ("workers", self.workers, paper_workers_max),
             ("slots", self.slots, paper_slots_max),
@@ -75,7 +84,7 @@ class WhatIfScenario(Struct, frozen=True):
 
 
 class SimulationStatistics(Struct, frozen=True):
-    """Of executions: their durations, the share that failed, and the attempts of steps for each."""
+    """The durations, failure rate and mean attempt count of a set of executions."""
 
     p50_s: float
     p95_s: float
@@ -86,7 +95,7 @@ class SimulationStatistics(Struct, frozen=True):
 
 
 class PredictionRange(Struct, frozen=True):
-    """Between `low` and `high` in 90 of 100 cases."""
+    """A predicted value with its 90% interval."""
 
     likely: float
     low: float
@@ -94,8 +103,11 @@ class PredictionRange(Struct, frozen=True):
 
 
 class SimulationPrediction(Struct, frozen=True):
-    """The gains are seconds less than without the change, for the same arrivals: it helps if `low` is above 0.
-    `share`: of executions whose duration changes by more than 5 %."""
+    """The predicted durations under a scenario.
+
+    The gains are seconds saved for the same arrivals, so the change helps if a gain's `low` is above 0. `share` is the
+    fraction of executions whose duration changes by more than 5%.
+    """
 
     p95_s: PredictionRange
     mean_s: PredictionRange
@@ -107,9 +119,13 @@ class SimulationPrediction(Struct, frozen=True):
 
 
 class SimulationResult(Struct, frozen=True):
-    """`text`: a sentence or two for people; without a `prediction` it says why. It replays `executions`, those accepted
-    from `since` to `until`, of the `executions_all` of the period. `workers` and `slots`, of all of them together, are
-    what there was at the end. `off`: `replayed.p95_s` over `recorded.p95_s`, less 1."""
+    """The result of a what-if simulation.
+
+    - `text`: a summary for users, or the reason why there is no `prediction`.
+    - `executions`: how many of the period's `executions_all` were replayed. They were accepted from `since` to `until`.
+    - `workers`, `slots`: the cluster's totals at the end of the recording.
+    - `off`: `replayed.p95_s / recorded.p95_s - 1`.
+    """
 
     verdict: SimulationVerdict
     text: str

@@ -1,7 +1,7 @@
-"""Figures of executions, and the ranges that a replay promises.
+"""Computes execution statistics, and the prediction ranges of a simulation.
 
-Executions that follow each other wait in the same queue, so stretches of time are drawn, and no single executions. A
-range also spans what the replay of what happened has missed it by.
+Consecutive executions wait in the same queue, so the bootstrap resamples blocks of time, not single executions. Each
+range also covers the error of the baseline replay.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from node.features.optimizer.simulation.messages import (
 _BLOCKS: Final = 20
 _RESAMPLES: Final = 100
 _MODEL_ERROR: Final = 0.05
-"""Of a difference, as the least that a replay may be wrong by."""
+"""The minimum error of a simulation, as a fraction of the predicted difference."""
 
 
 class ExecutionSample(NamedTuple):
-    """An execution. `which`: of the recorded ones it is, or is a copy of."""
+    """A finished execution. `record_index` identifies the recorded execution that it is, or is a copy of."""
 
     accepted: float
     duration_s: float
@@ -36,7 +36,7 @@ class ExecutionSample(NamedTuple):
 
 
 def compute_statistics(ended: Sequence[ExecutionSample]) -> SimulationStatistics:
-    """Of one at least."""
+    """Return the statistics of one or more executions."""
     durations = sorted(each.duration_s for each in ended)
     return SimulationStatistics(
         _quantile(durations, 0.5),
@@ -51,10 +51,13 @@ def predict(
     replayed: Sequence[ExecutionSample],
     changed: Sequence[ExecutionSample],
 ) -> SimulationPrediction:
-    """The first two are of the same executions. All are in the order of their acceptance."""
+    """Return the prediction from the recording, its baseline replay, and the changed replay.
+
+    `recorded` and `replayed` hold the same executions. All three are sorted by accepted time.
+    """
     count = min(_BLOCKS, len(replayed) // 2)
     cuts = [replayed[len(replayed) * at // count].accepted for at in range(1, count)]
-    if len(set(cuts)) < len(cuts):  # they came in a few bursts
+    if len(set(cuts)) < len(cuts):  # The executions arrived in a few bursts.
         cuts = sorted(set(cuts) - {replayed[0].accepted})
     before, after = _split_into_blocks(replayed, cuts), _split_into_blocks(changed, cuts)
     rng, draws = random.Random(3), []  # noqa: S311
@@ -68,7 +71,7 @@ def predict(
     )
     ranges, gains = [], []
     for at in range(3):
-        # What the replay has missed is the more likely to be missed again, the less changes.
+        # The smaller the change, the more likely it is that the baseline's error repeats.
         correction = real[at] / base[at] if real[at] and base[at] else 1.0
         similarity = min(base[at], new[at]) / max(base[at], new[at], 1e-9)
         margin_s = _MODEL_ERROR * min(abs(base[at] - new[at]), new[at])
@@ -108,11 +111,10 @@ def _split_into_blocks(ended: Sequence[ExecutionSample], cuts: list[float]) -> l
 
 
 def _p95_p99_mean(durations: list[float]) -> tuple[float, float, float]:
-    """p95, p99 and the mean."""
     return _quantile(durations, 0.95), _quantile(durations, 0.99), sum(durations) / len(durations)
 
 
 def _quantile(values: list[float], share: float) -> float:
-    """As `quantile_cont` of the tables."""
+    """Return an interpolated quantile of sorted values, like DuckDB's `quantile_cont`."""
     at, part = divmod((len(values) - 1) * share, 1)
     return values[int(at)] + part * (values[min(int(at) + 1, len(values) - 1)] - values[int(at)])

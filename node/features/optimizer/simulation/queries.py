@@ -1,4 +1,4 @@
-"""What a replay needs of the leader: the members, and the plan that a version was given."""
+"""The leader query for the cluster state that a simulation needs."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ if TYPE_CHECKING:
 
 
 class SimulationInputs(Struct, frozen=True):
-    """`control`: a ControlPlan, encoded; empty where the version is not kept."""
+    """The members and a version's plan. `control` is an encoded `ControlPlan`, or empty if the version is gone."""
 
     nodes: tuple[SimulationMember, ...]
     control: Plain
 
 
 class GetSimulationInputs(Query[SimulationInputs], frozen=True, tag=1):
-    """Raises NotFound."""
+    """Returns the members and the stored plan of a version. Raises `NotFound`."""
 
     method = "engine.what_if"
     asked_by = "any node"
@@ -42,7 +42,7 @@ class GetSimulationInputs(Query[SimulationInputs], frozen=True, tag=1):
 
 
 def nodes_of(state: State) -> tuple[SimulationMember, ...]:
-    """All members that have slots."""
+    """Return all members that have slots."""
     return tuple(
         SimulationMember(
             member.id,

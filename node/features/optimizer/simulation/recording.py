@@ -1,4 +1,4 @@
-"""The executions that are replayed, as the tables have them: what each attempt of each step took, and how it ended."""
+"""Loads the executions to replay from the analytics tables, with each attempt's timing and outcome."""
 
 from __future__ import annotations
 
@@ -18,34 +18,34 @@ UNKNOWN: Final = -1.0
 
 
 class AttemptRecording(Struct, gc=False):
-    """An attempt of a step. `code`: of its error; "": none."""
+    """One attempt of a step. `code` is its error code, or empty."""
 
     ran_s: float
     status: str = "completed"
     code: str = ""
     ready: float = 0.0
     end: float = 0.0
-    queued_s: float = UNKNOWN  # known of the last step of a task
+    queued_s: float = UNKNOWN  # Known only for the last step of a task.
     limited_s: float = 0.0
     waited_s: float = 0.0
     retried_s: float = 0.0
     items: int = 0
     node: str = ""
     is_lost: bool = False
-    way_s: float = UNKNOWN  # to a worker and back, each time: `queued_s` without the wait for a slot
-    summed_s: float = 0.0  # what the items of a loop ran, where they have no rows
+    way_s: float = UNKNOWN  # One round trip to a worker: `queued_s` without the wait for a slot.
+    summed_s: float = 0.0  # The total run time of loop items that have no rows.
     child: str = ""
     child_at: float = 0.0
-    slowed: float = 1.0  # by the other calls of its service meanwhile
+    slowed: float = 1.0  # The slowdown from concurrent calls to the same service.
 
     @property
     def span(self) -> tuple[float, float]:
-        """When it ran."""
+        """The start and end of the attempt's run time."""
         return self.end - self.ran_s, self.end
 
 
 class ExecutionRecording(Struct, gc=False):
-    """An execution. `gate_s`: its wait before the first step."""
+    """One recorded execution. `gate_s` is how long it waited before its first step."""
 
     accepted: float
     duration_s: float
@@ -54,12 +54,12 @@ class ExecutionRecording(Struct, gc=False):
     attempts: int
     visits: dict[tuple[str, ItemPath], list[AttemptRecording]]
     gate_s: float = 0.0
-    has_failures: bool = False  # a step has failed for good, caught or not
+    has_failures: bool = False  # A step failed after all retries, caught or not.
     has_failed_items: bool = False
 
 
 class WorkloadRecording:
-    """`records` are in the order of their acceptance."""
+    """The executions to replay, with indexes of their attempts. `records` is sorted by accepted time."""
 
     def __init__(
         self,
@@ -79,15 +79,15 @@ class WorkloadRecording:
         by_id = {row[0]: ExecutionRecording(*row[1:], {}) for row in found}  # type: ignore[call-arg]
         self.records: Final = list(by_id.values())
         self.attempts: Final[dict[str, list[AttemptRecording]]] = {}
-        """By step; with those that were stopped."""
+        """All attempts by step, including stopped ones."""
         self.visits: Final[dict[str, list[tuple[ExecutionRecording, ItemPath]]]] = {}
         self.awaiting: Final[set[str]] = set()
-        """Steps that take no slot: they await something, beside others."""
+        """Steps that occupy no slot, because they await I/O concurrently with others."""
         self.computing: Final[set[str]] = set()
         self.summarized_loops: Final[set[str]] = set()
-        """Loops whose items had no rows, in some execution."""
+        """Loops whose items had no rows in at least one execution."""
         self.retried_codes: Final[set[str]] = set()
-        """Codes that another attempt has followed."""
+        """Error codes that were retried."""
         self._model = model
         self._retries: dict[tuple[str, str], list[list[AttemptRecording]]] = {}
         where = f"workflow = ? AND execution_ended_at >= to_timestamp(?) AND execution_id IN (SELECT id FROM ({own}))"  # noqa: S608
@@ -98,12 +98,15 @@ class WorkloadRecording:
             self._index(record)
 
     def retries_after(self, step: str, code: str, failures: int) -> list[AttemptRecording]:
-        """Attempts that followed so many failures, the last with this code, or as many as were ever followed."""
+        """Return the recorded retries after this many failures, the last of which had this code.
+
+        If there are none, the nearest lower failure count is used.
+        """
         found = self._retries.get((step, code), [])
         return next((attempts for attempts in reversed(found[:failures]) if attempts), [])
 
     def peak_concurrency(self, loop: str) -> int:
-        """The most items that one run of a loop had under way, for one whose bound a template gives."""
+        """Return the most items that one run of a loop had running at once. This replaces a templated limit."""
         body, most = {step.id for step in self._model.outline.body_of(loop)}, 1
         for record, path in self.visits.get(loop, ())[:20]:
             spans: dict[int, tuple[float, float]] = {}
@@ -117,7 +120,7 @@ class WorkloadRecording:
     def _read_steps(
         self, tables: AnalyticsTables, where: str, values: list[Any], by_id: dict[str, ExecutionRecording]
     ) -> dict[tuple[str, int], AttemptRecording]:
-        """The answer: those that have waited, by execution and `seq`."""
+        """Load the attempts, and return those that waited, by execution ID and `seq`."""
         wall: Counter[str] = Counter()
         occupied: Counter[str] = Counter()
         cpu: Counter[str] = Counter()
@@ -130,7 +133,7 @@ class WorkloadRecording:
             *values,
         ):
             segment, record, attempt = segments.get(step), by_id[id], AttemptRecording(*fields)
-            if segment is None:  # the execution has migrated away from it
+            if segment is None:  # The execution migrated to a version without this step.
                 continue
             if not (attempt.queued_s or wall_s or step == segment.steps[-1]):
                 attempt.queued_s = UNKNOWN
@@ -190,7 +193,7 @@ class WorkloadRecording:
     def _detect_summarized_loop(
         self, record: ExecutionRecording, step: str, path: ItemPath, attempts: list[AttemptRecording]
     ) -> None:
-        """Its last item has no rows where it is summed up."""
+        """Record whether the history summarized a loop. If so, its last item has no rows."""
         attempt, body = attempts[-1], list(self._body(step))
         items = attempts[0].items
         is_summarized = (

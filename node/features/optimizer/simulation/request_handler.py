@@ -1,4 +1,4 @@
-"""A what-if for a caller, on any node."""
+"""Runs a what-if simulation for an API caller, on any node."""
 
 from __future__ import annotations
 
@@ -33,9 +33,14 @@ async def run_simulation(
     until: float,
     scenario: WhatIfScenario,
 ) -> AnalyticsResult[SimulationResult]:
-    """The workflow's own rows are read with the caller's rights. The other work has had the same workers whoever may
-    see it, so the node reads that as itself: without names, and the outcome tells nothing of it but the waits that it
-    causes. Raises what `asked` does, NotFound and RequestInvalid."""
+    """Simulate a scenario on the recorded executions of a version.
+
+    The workflow's own rows are read with the caller's permissions. Other work shared the workers whether or not the
+    caller may see it, so the node reads that with its own permissions. It is anonymous, and the result reveals only the
+    waits that it causes.
+
+    Raises `NotFound`, `RequestInvalid`, and the errors of an analytics query.
+    """
     scenario.check()
     inputs = await call.node.call_leader(GetSimulationInputs(workflow, version))
     attempts_max = attempt_budget(scenario, inputs.nodes)

@@ -1,7 +1,8 @@
-"""The runners of one worker in a replay, by the rules of worker/handing.py and worker/stopping.py.
+"""Simulates one worker's runners, by the rules of `node/worker/scheduling/assignment.py` and
+`node/worker/scheduling/task_stopper.py`.
 
-They are no single queue. A task goes to the runner with the least work ahead, and comes back when the one before it is
-seen to be slow: meanwhile another runner may stand idle, or begin what came later.
+The runners do not share one queue. A task goes to the least loaded runner, and is taken back if the task before it
+turns out to be slow. Meanwhile, another runner may be idle or start a later task.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ _SETTINGS: Final = WorkerSettings()
 
 
 class RunnerWork(Protocol):
-    """`cost_s`: what it is expected to take. `runner`: that has begun it."""
+    """A task as the runners see it. `cost_s` is its expected duration, and `runner` is set once it starts."""
 
     cost_s: float
     is_over: bool
@@ -29,7 +30,7 @@ W = TypeVar("W", bound=RunnerWork)
 
 
 class SimulatedRunner:
-    """`load_s`: of what it runs and has ahead. From `slow_at` on it gets nothing more."""
+    """One runner. `load_s` covers its running and prefetched tasks. It gets no more tasks after `slow_at`."""
 
     __slots__ = ("is_watched", "load_s", "prefetched", "slow_at")
 
@@ -41,7 +42,7 @@ class SimulatedRunner:
 
 
 class SimulatedRunnerPool(Generic[W]):
-    """`begin` is told of each task that starts; `at` is that of the clock."""
+    """The runners of one worker. `on_start` is called when a task starts, and `call_at` sets a virtual timer."""
 
     def __init__(
         self,
@@ -56,12 +57,12 @@ class SimulatedRunnerPool(Generic[W]):
         self._backlog: deque[W] = deque()
 
     def add(self, work: W, now: float) -> None:
-        """It has come from the leader."""
+        """Accept a task from the leader."""
         self._backlog.append(work)
         self.distribute(now)
 
     def ended(self, work: W, now: float) -> None:
-        """One that has begun."""
+        """Handle the end of a task that has started."""
         runner = work.runner
         assert runner is not None, "it has begun"
         runner.load_s -= work.cost_s
@@ -77,7 +78,7 @@ class SimulatedRunnerPool(Generic[W]):
             self.distribute(now)
 
     def distribute(self, now: float) -> None:
-        """As much of the backlog as runners take."""
+        """Assign as much of the backlog as the runners accept."""
         backlog = self._backlog
         while backlog and self._busy < self.slots:
             if not (work := backlog.popleft()).is_over:
@@ -113,7 +114,7 @@ class SimulatedRunnerPool(Generic[W]):
     def _reclaim_if_slow(self, timer: tuple[SimulatedRunner, float]) -> None:
         runner, now = timer
         runner.is_watched = False
-        if runner.prefetched and now < runner.slow_at:  # it has begun another since
+        if runner.prefetched and now < runner.slow_at:  # It has started another task since.
             self._watch(runner)
         elif runner.prefetched:
             runner.load_s -= sum(work.cost_s for work in runner.prefetched)

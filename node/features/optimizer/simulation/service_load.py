@@ -1,4 +1,4 @@
-"""What the service behind a step was seen to bear: calls a second, calls at once, and its times under them."""
+"""Models the observed load of the service that a step calls: its call rate, concurrency and latency."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ from node.features.optimizer.simulation.recording import AttemptRecording, Workl
 from node.features.optimizer.simulation.workflow_model import WorkflowModel
 
 WINDOW_S: Final = 10.0
-"""Calls a second are counted over so long."""
+"""The window over which the call rate is measured."""
 _TOLERANCE: Final = 1.25
-"""So much more load is the same load, and so much longer times are flat."""
+"""The factor within which two loads, or two latencies, count as equal."""
 _CALLS_MIN: Final = 20
-"""At a number of calls at once, for it to count as seen."""
+"""The number of calls that a concurrency level needs to count as observed."""
 _CALL_S_MIN: Final = 0.001
 _QUEUE_VARIANCE_RATIO: Final = 0.7
-"""A service has a queue if that leaves at most this part of the scatter of its times that sharing leaves."""
+"""A service is modelled as a queue if that leaves less than this fraction of the sharing model's variance."""
 _BUSIEST_MAX: Final = 20_000
 
 ServiceCall = tuple[float, float, int]
-"""(begin, end, the number of its execution), in a replay."""
+"""A simulated call: (start, end, execution number)."""
 
 
 class LatencyCurve:
-    """How much longer calls take with so many at once. Beyond the last point the service does no more than there.
+    """Maps concurrency to a slowdown factor. Beyond the last point, throughput stays constant.
 
-    Calls share a service, and each goes on more slowly while there are more. `has_queue`: instead, those that a call
-    meets at its beginning decide its time, and later ones wait behind it.
+    By default, calls share the service, and all slow down while there are more of them. If `has_queue` is set, the
+    concurrency at the start of a call fixes its duration, and later calls wait for it.
     """
 
     def __init__(self, points: Sequence[tuple[float, float]], *, has_queue: bool) -> None:
@@ -52,7 +52,7 @@ class LatencyCurve:
 
 
 class ServiceProfile:
-    """Of one step. `curve`: None where its times are flat."""
+    """The observed behaviour of one step's service. `curve` is None if latency does not depend on load."""
 
     def __init__(self, step: str, attempts: Sequence[AttemptRecording]) -> None:
         self.step: Final = step
@@ -81,7 +81,7 @@ class ServiceProfile:
     def excess_rate_reason(
         self, calls: Sequence[ServiceCall], history: ServiceLoadHistory, load_factor: float
     ) -> str:
-        """If more than 5 of 100 calls of a replay come more often than any ever did."""
+        """Return an explanation if over 5% of the simulated calls exceed the highest observed rate, or else ""."""
         counts = sorted(_window_counts(sorted(end for _, end, _ in calls)))
         needed, seen, window_s = counts[len(counts) * 95 // 100], self._calls, self._window_s
         if needed > _TOLERANCE * load_factor * seen + 3 and (before := history.peak_calls(self.step)) > seen:
@@ -96,7 +96,7 @@ class ServiceProfile:
     def excess_concurrency_reason(
         self, needed: float, history: ServiceLoadHistory, load_factor: float
     ) -> str:
-        """If it was never seen with so many calls at once."""
+        """Return an explanation if the service was never seen to handle this concurrency well, or else ""."""
         seen = self.concurrency
         if needed > 1.1 * load_factor * seen + 0.5:
             timed = history.busiest(self.step, self.median_s)
@@ -114,7 +114,10 @@ class ServiceProfile:
 
 
 class ServiceLoadHistory:
-    """Of all versions of a workflow, since a time. It is asked only where the replayed executions do not suffice."""
+    """Queries the calls of all versions of a workflow since a given time.
+
+    It is used only when the replayed executions do not show enough load.
+    """
 
     def __init__(self, tables: AnalyticsTables, workflow: str, since: float) -> None:
         self._tables = tables
@@ -125,7 +128,7 @@ class ServiceLoadHistory:
         self._values = workflow, since
 
     def peak_calls(self, step: str) -> int:
-        """The most that went well in a window."""
+        """Return the highest number of successful calls in any window."""
         [(most,)] = self._tables.rows(
             f"SELECT max(n) FROM (SELECT sum(n) OVER (ORDER BY second RANGE {WINDOW_S - 1:.0f} PRECEDING) AS n "  # noqa: S608
             f"FROM (SELECT ended::BIGINT AS second, count(*) AS n FROM ({self._rows}) WHERE status = 'completed' "
@@ -136,7 +139,7 @@ class ServiceLoadHistory:
         return int(most or 0)
 
     def busiest(self, step: str, median_s: float) -> list[tuple[float, float]]:
-        """(calls at once, seconds) of those that went well, in its ten busiest stretches."""
+        """Return (concurrency, duration) for the successful calls in the step's ten busiest periods."""
         stretch = f"floor(ended / {max(WINDOW_S, 10 * median_s)!r})"
         found = self._tables.rows(
             f"WITH calls AS NOT MATERIALIZED ({self._rows}) SELECT ended - ran_s, ended, status FROM calls JOIN ("  # noqa: S608
@@ -152,7 +155,7 @@ class ServiceLoadHistory:
 
 
 def services_of(recording: WorkloadRecording, model: WorkflowModel) -> dict[str, ServiceProfile]:
-    """Steps that read or write, and do not compute for most of their time."""
+    """Return a profile for each step that reads or writes and is not CPU-bound."""
     found = {}
     for step, attempts in recording.attempts.items():
         durations = [attempt.ran_s for attempt in attempts if not attempt.code]
@@ -163,14 +166,14 @@ def services_of(recording: WorkloadRecording, model: WorkflowModel) -> dict[str,
 
 
 def concurrency_quantile(calls: Sequence[ServiceCall], share: float) -> float:
-    """This share of the calls had no more at once."""
+    """Return the concurrency that this share of the calls did not exceed."""
     levels = ConcurrencyTimeline(call[:2] for call in calls)
     some = calls[:: len(calls) // 2000 + 1]
     return sorted(levels.mean(start, end) for start, end, _ in some)[int(len(some) * share)]
 
 
 def concurrency_per_execution(calls: Sequence[ServiceCall]) -> float:
-    """What nine of ten calls have at once, of their own execution."""
+    """Return the 90th percentile of concurrency, counting only calls of the same execution."""
     by_run: dict[int, list[ServiceCall]] = {}
     for call in calls:
         by_run.setdefault(call[2], []).append(call)
@@ -200,7 +203,10 @@ def _successful_samples(
 
 
 def _queue_positions(loads_at_start: Sequence[float], attempts: Sequence[AttemptRecording]) -> list[float]:
-    """The tables do not know in which order the calls of a burst reached the service: the longest came last."""
+    """Estimate the position of each call in the service's queue.
+
+    The order in which a burst reached the service is not recorded, so the slowest call is assumed to be the last.
+    """
     within_s = sorted(attempt.ran_s for attempt in attempts)[len(attempts) // 20] * 0.75
     bursts: list[list[int]] = []
     for at in sorted(range(len(attempts)), key=lambda at: attempts[at].span[0]):
@@ -216,14 +222,17 @@ def _queue_positions(loads_at_start: Sequence[float], attempts: Sequence[Attempt
 
 
 def _residual_variance(timed: Sequence[tuple[float, float]], curve: LatencyCurve | None) -> float:
-    """The variance of the logarithms of times that the curve does not explain."""
+    """Return the variance of the log durations that the curve does not explain."""
     logs = [math.log(max(ran_s, 1e-6) / (1.0 if curve is None else curve(load))) for load, ran_s in timed]
     mean = sum(logs) / len(logs)
     return sum((each - mean) ** 2 for each in logs) / len(logs)
 
 
 def _fit_curve(timed: Sequence[tuple[float, float]], *, has_queue: bool) -> LatencyCurve | None:
-    """Classes of load whose times do not rise are pooled with their neighbours."""
+    """Fit a rising latency curve, or return None if latency is flat.
+
+    A load bucket whose latency does not rise is pooled with its neighbour.
+    """
     buckets: dict[int, list[tuple[float, float]]] = {}
     for load, ran_s in timed:
         buckets.setdefault(round(2 * math.log2(load)), []).append((load, math.log(max(ran_s, 1e-6))))

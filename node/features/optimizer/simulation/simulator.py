@@ -1,4 +1,4 @@
-"""Executions go through a definition in virtual time: segments by their edges, loops, waits, limits and retries."""
+"""Moves executions through a definition in virtual time, with its edges, loops, waits, limits and retries."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from node.features.optimizer.simulation.workers import RecordedWorkers
 from node.features.optimizer.simulation.workflow_model import SegmentModel, WorkflowModel
 
 _LOOP_CHUNKS_MAX: Final = 200
-"""In which the items of a loop that is summed up are replayed."""
+"""The most tasks in which the items of a summarized loop are replayed."""
 _EMPTY_ATTEMPT: Final = AttemptRecording(0.0)
 _LIMIT_EXCEEDED: Final = AttemptRecording(0.0, "cut", "limit_exceeded")
 _START_TIMED_OUT: Final = AttemptRecording(0.0, "cut", "schedule_to_start")
 
 
 class ExecutionSimulator:
-    """One replay. `callees`: the services of steps. `stations`: the workers of the recording."""
+    """Runs one replay. `services` is keyed by step, and `workers` are the workers of the recording."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class ExecutionSimulator:
         self._background, self._attempts, self._services = background, attempts, services
         self._workers, self._round_trip_s = workers, workers.round_trip_s
         self._cluster = background.cluster
-        self._program = Program(model.control)  # it learns what tasks cost
+        self._program = Program(model.control)  # The program learns task costs during the replay.
         self._limiter = SimulatedLimiter(self._cluster)
         self._steps_left = replayed_steps_max
         self._sizes = [
@@ -65,17 +65,17 @@ class ExecutionSimulator:
                 and not model.segment_of[step].limits.unknown
             )
         }
-        """Their recorded waits for limits do not count."""
+        """Steps whose recorded waits for a limit are ignored."""
         self._hedged_after_s = {
             step: times[len(times) * 95 // 100]
             for step, outline_step in model.steps.items()
             if outline_step.policy.hedge and step == outline_step.task_steps[-1] and step in recording.visits
-            if not recorded.steps[step].policy.hedge  # else its times are those with a second worker
+            if not recorded.steps[step].policy.hedge  # Otherwise its durations include hedging.
             if (times := sorted(attempt.ran_s for attempt in recording.attempts[step] if not attempt.code))
         }
 
     def replay(self, arrivals: Sequence[tuple[float, ExecutionRecording]]) -> list[SimulatedExecution]:
-        """Raises TooMuch."""
+        """Run an execution for each arrival, and return them. Raises `SimulationTooLarge`."""
         runs = [SimulatedExecution(record, at, number) for number, (at, record) in enumerate(arrivals)]
         for run in runs:
             self._cluster.call_at(run.accepted, self._accept, run)
@@ -114,7 +114,7 @@ class ExecutionSimulator:
         run.root = run.ticket = None
 
     def _open(self, scope: SimulatedScope, segments: list[int]) -> None:
-        """All that these wait for is resolved. The list grows by what follows those that are skipped."""
+        """Start segments whose dependencies are resolved. The successors of skipped ones are appended to the list."""
         for segment in segments:
             self._count_steps(self._sizes[segment])
             leg = self._model.segments[segment]
@@ -162,7 +162,7 @@ class ExecutionSimulator:
         scope.jobs.clear()
 
     def _release(self, job: SegmentJob) -> None:
-        """Of all that its attempt has."""
+        """Release the tasks, the limit slot and the loop items of the job's current attempt."""
         for task in job.tasks:
             if not task.is_over:
                 self._cluster.stop(task)
@@ -189,7 +189,7 @@ class ExecutionSimulator:
             job.step, attempt = step, self._attempts.next(run, step, scope.path, source)
             while attempt.code == _LIMIT_EXCEEDED.code and not attempt.ran_s and step in self._were_limited:
                 self._cluster.count_task()
-                self._attempts.record_failure(run, step, scope.path, attempt)  # the limit decides anew
+                self._attempts.record_failure(run, step, scope.path, attempt)  # The simulated limit decides.
                 again = self._attempts.next(run, step, scope.path, source)
                 attempt = (
                     AttemptRecording(self._attempts.sample_duration_s(step))
@@ -209,10 +209,11 @@ class ExecutionSimulator:
             if attempt.limited_s and step not in self._were_limited:
                 delay_s += attempt.limited_s
             if attempt.waited_s and (at or self._program.segments[segment.index].effect != "wait"):
-                delay_s += attempt.waited_s  # a pause, a breakpoint
+                delay_s += attempt.waited_s  # A pause or a breakpoint.
             if attempt.code and not (segment.loop and not at and source[0].has_failed_items):
                 break
-            attempt = attempt if not attempt.code else _EMPTY_ATTEMPT  # its items decide
+            # The loop's items decide whether it fails.
+            attempt = attempt if not attempt.code else _EMPTY_ATTEMPT
         job.attempt, job.ran_s, job.round_trip_s = (
             attempt,
             ran_s,
@@ -252,7 +253,7 @@ class ExecutionSimulator:
         delay_s: float = 0.0,
         segment: SegmentModel | None = None,
     ) -> SimulatedTask:
-        """To a worker."""
+        """Create a task for the job, and schedule it to be queued for a worker."""
         cluster, segment = self._cluster, segment or job.segment
         task = SimulatedTask(
             cluster.ready(job.scope.run.execution, self._program, segment.index), ran_s, on_end, job
@@ -309,7 +310,7 @@ class ExecutionSimulator:
         scope.run.has_diverged = True
         tries = scope.run.record.visits.get((job.step, scope.path), [attempt])
         if attempt.status == "dead_letter" and self._model.steps[job.step].policy.on_exhausted != "fail":
-            job.failures = 0  # somebody has decided, after so long
+            job.failures = 0  # A user resolved the dead letter after `retried_s`.
             if attempt is not tries[-1] or not scope.run.record.has_failed:
                 cluster.call_at(
                     cluster.now + attempt.retried_s,
@@ -380,7 +381,10 @@ class ExecutionSimulator:
             self._fill(job)
 
     def _replay_summarized_loop(self, job: SegmentJob) -> None:
-        """What its items ran goes to workers in a few pieces, and the rest of the recorded time is their way."""
+        """Replay a loop whose items have no rows.
+
+        The items' total run time is split into a few tasks. The rest of the recorded time counts as round trips.
+        """
         head, loop = job.head, job.segment.steps[0]
         body = self._model.outline.body_of(loop)
         lanes = min(self._loop_concurrency[job.segment.index], head.items, _LOOP_CHUNKS_MAX)

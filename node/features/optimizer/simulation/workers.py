@@ -1,7 +1,7 @@
-"""The workers that there were, and what a task's way to them took.
+"""Reconstructs the workers of a recording, and the round-trip time of their tasks.
 
-The cluster knows its members as they are now. The tables know who ran what: a node was full while its tasks waited, and
-so had as many slots as it then ran; it was away while it ran nothing and the tasks of its like waited.
+The cluster knows only its current members, so the past is inferred from which node ran which task. A node whose tasks
+waited was full, which reveals its slot count. A node was absent if it ran nothing while tasks waited on similar nodes.
 """
 
 from __future__ import annotations
@@ -25,23 +25,30 @@ from node.language.policies.resources import CPU, MEMORY, amounts_of
 from node.resource_offer import ResourceOffer
 
 ROUND_TRIP_S_MAX: Final = 0.25
-"""A longer wait beside a free slot is not taken for the way: the replay lacks it, and may miss the recording for it."""
+"""The longest wait with a free slot that counts as a round trip.
+
+Longer waits are not simulated, which may make the baseline miss the recording.
+"""
 _DEFAULT_ROUND_TRIP_S: Final = 0.002
-"""Where no task has found a free slot."""
+"""The round-trip time that is assumed if no task found a free slot."""
 _WAITED_S: Final = 0.03
 _RAN_S_MIN: Final = 0.01
-"""Of shorter tasks the tables cannot tell how many ran at once."""
+"""The shortest task duration for which the tables show concurrency reliably."""
 _TASKS_PER_WINDOW: Final = 200
 _WAITED_MIN: Final = 5
 
 WorkerKind = tuple[frozenset[str] | None, Labels]
 _Task = tuple[float, float, float]
-"""(begin, end, ready)."""
+"""A task's (start, end, ready) times."""
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerProfile:
-    """A worker. `slots`: (from when, how many), 0 while it is away. `is_known`: it has told them, or was full."""
+    """A worker and its slots over time.
+
+    `slots` holds (from time, count), with 0 while it is absent. `is_known` means that the node reported its slots, or
+    was seen to be full.
+    """
 
     id: str
     kind: WorkerKind
@@ -50,21 +57,24 @@ class WorkerProfile:
     is_known: bool = True
 
     def slots_at(self, at: float) -> int:
-        """At that time."""
+        """Return the worker's slot count at a time."""
         return self.slots[bisect_right(self.slots, (at, math.inf)) - 1][1]
 
 
 @dataclass(slots=True)
 class _NodeActivity:
-    tasks: list[_Task] = field(default_factory=list)  # that held a slot for a while
-    times: list[float] = field(default_factory=list)  # at which any has ended
+    tasks: list[_Task] = field(default_factory=list)  # Tasks that occupied a slot.
+    times: list[float] = field(default_factory=list)  # The end times of all tasks.
     queues: set[str] = field(default_factory=set)
     labels: dict[str, str] = field(default_factory=dict)
     sized: list[tuple[ResourceSize, tuple[float, float]]] = field(default_factory=list)
 
 
 class RecordedWorkers:
-    """`nodes`: the members, if they are known. Gives each attempt of the recording its `way_s`."""
+    """The workers of a recording. `nodes` lists the current members, if they are known.
+
+    Construction also sets `way_s`, the round-trip time, on each recorded attempt.
+    """
 
     def __init__(
         self,
@@ -94,22 +104,25 @@ class RecordedWorkers:
         busiest = sorted(self._activity, key=lambda id: (-len(self._activity[id].times), id))
         self.all: Final = [self._build_profile(id) for id in busiest]
         self.last: Final = [worker for worker in self.all if worker.slots[-1][1]]
-        """Those that there were at the end."""
+        """The workers that were present at the end."""
         round_trips = sorted(self._estimate_round_trips(recording, model)) or [_DEFAULT_ROUND_TRIP_S]
         self.round_trip_s: Final = round_trips[len(round_trips) // 2]
-        """The usual one."""
+        """The median round-trip time."""
 
     @property
     def are_too_many(self) -> bool:
-        """For a replay."""
+        """Whether there are too many workers to simulate."""
         return len(self.last) > paper_workers_max or len(self.all) > 10 * paper_workers_max
 
     def slots_at(self, at: float) -> int:
-        """Of all together."""
+        """Return the total slot count at a time."""
         return sum(worker.slots_at(at) for worker in self.all)
 
     def for_scenario(self, scenario: WhatIfScenario) -> list[WorkerProfile]:
-        """Further workers are like those of the end, in turn; of each kind one comes first."""
+        """Return the workers for a scenario.
+
+        A new worker count is reached by copying the final workers in rotation, starting with one of each kind.
+        """
         workers = self.all
         if scenario.workers is not None:
             firsts = list({worker.kind: worker for worker in reversed(self.last)}.values())[::-1]
@@ -126,7 +139,7 @@ class RecordedWorkers:
         return workers
 
     def kinds_of(self, nodes: Sequence[str]) -> frozenset[WorkerKind]:
-        """Of nodes that have run something."""
+        """Return the kinds of the given nodes, which must have run a task."""
         return frozenset(map(self._kind, nodes))
 
     def _kind(self, id: str) -> WorkerKind:
@@ -153,7 +166,7 @@ class RecordedWorkers:
         return WorkerProfile(id, kind, offer, tuple(sorted(slots.items())), was_full or node is not None)
 
     def _slot_history(self, id: str, reported: int) -> tuple[list[tuple[float, int]], bool]:
-        """Its slots over time, and whether it was ever full."""
+        """Return the node's slot counts over time, and whether it was ever full."""
         tasks = sorted(self._activity[id].tasks)
         starts = range(0, max(len(tasks) - _TASKS_PER_WINDOW // 2, 1), _TASKS_PER_WINDOW)
         windows = [tasks[at : at + _TASKS_PER_WINDOW if at != starts[-1] else None] for at in starts if tasks]
@@ -169,7 +182,7 @@ class RecordedWorkers:
         return counts, bool(full)
 
     def _estimate_slots(self, id: str, tasks: list[_Task], reported: int) -> tuple[int, bool]:
-        """(slots, True) of a node that was full during these tasks; else how many it had at least."""
+        """Return (slots, True) if the node was full during these tasks, and otherwise (a lower bound, False)."""
         timeline = self._timelines[id]
         waits = [(max(ready + _WAITED_S, tasks[0][0]), start) for start, _, ready in tasks]
         waits = [(since, until) for since, until in waits if until > since]
@@ -184,21 +197,21 @@ class RecordedWorkers:
                 if is_near and (slots == reported or self._peak(tasks) <= slots):
                     return slots, True
         peak = self._peak(tasks)
-        if peak > reported > 0:  # its word counts for more than a moment in which reports were late
+        if peak > reported > 0:  # Trust the reported count over a brief peak from late reports.
             usual = sorted(timeline.mean(start, end) for start, end, _ in tasks)[len(tasks) * 9 // 10]
             return (peak if usual > reported + 0.5 else reported), False
         return peak, False
 
     @staticmethod
     def _peak(tasks: list[_Task]) -> int:
-        """Of the middles of tasks, which late reports hardly shift."""
+        """Return the peak concurrency of the tasks' middle parts, which late reports barely affect."""
         cut = [(start, end, max((end - start) / 4, _RAN_S_MIN)) for start, end, _ in tasks]
         return ConcurrencyTimeline((start + margin, end - margin) for start, end, margin in cut).peak
 
     def _absences(
         self, activity: _NodeActivity, node: SimulationMember | None, waited: list[float]
     ) -> Iterator[tuple[float, float]]:
-        """(since, until), in their order."""
+        """Yield the (since, until) periods in which the node was absent, in order."""
         is_gone = bool(self._members) and (node is None or not node.takes_work)
         near_the_end = self._until - max((self._until - self._since) / 20, 10.0)
         is_last = bool(activity.times) and max(activity.times) >= self._last_end
@@ -226,14 +239,16 @@ class RecordedWorkers:
             since = max(since, end)
 
     def _estimate_round_trips(self, recording: WorkloadRecording, model: WorkflowModel) -> list[float]:
-        """A task that has found a free slot has waited for nothing but the way; the others get the way of such a
-        one."""
+        """Set the round-trip time of each attempt, and return the measured ones.
+
+        For a task that found a free slot, the queue time is the round trip. Other tasks get a value sampled from those.
+        """
         workers = {worker.id: worker for worker in self.all}
         round_trips, unresolved = [], []
         for step, attempts in recording.attempts.items():
             segment = model.segment_of[step]
             last = [attempt for attempt in attempts if attempt.queued_s != UNKNOWN]
-            if segment.claim is not None and last:  # its runner has to start
+            if segment.claim is not None and last:  # Its runner has to start first.
                 round_trip_s = sorted(attempt.queued_s for attempt in last)[len(last) // 10]
                 for attempt in last:
                     attempt.way_s = min(attempt.queued_s, round_trip_s)
@@ -251,9 +266,7 @@ class RecordedWorkers:
                 else:
                     unresolved.append((attempt, round_trip_s))
         rng = random.Random(0)  # noqa: S311
-        most_s = (
-            3 * statistics.median(round_trips) if round_trips else 0.0
-        )  # a cold start is not to happen again and again
+        most_s = 3 * statistics.median(round_trips) if round_trips else 0.0  # Do not sample cold starts.
         usual = [round_trip_s for round_trip_s in round_trips if round_trip_s <= most_s] or [
             _DEFAULT_ROUND_TRIP_S
         ]
@@ -263,7 +276,7 @@ class RecordedWorkers:
 
     def _was_free(self, attempt: AttemptRecording, worker: WorkerProfile, is_twice: bool) -> bool:
         timeline, start = self._timelines[worker.id], attempt.end - attempt.ran_s
-        full = 0.7 * (worker.slots_at(start) or 1)  # above, it may have waited at one of the runners
+        full = 0.7 * (worker.slots_at(start) or 1)  # Above this, it may have waited at a runner.
         if not is_twice:
             return timeline.mean(start - attempt.queued_s, start) < full
         half_s = attempt.queued_s / 2
@@ -285,7 +298,7 @@ def _activity_by_node(
         for attempt in attempts:
             if attempt.node or not has_names:
                 by_node.setdefault(attempt.node, []).append(attempt)
-            else:  # it has reached none
+            else:  # The attempt never reached a node.
                 attempt.queued_s = UNKNOWN
         for node, ran in by_node.items():
             activity = found.setdefault(node, _NodeActivity())
@@ -317,7 +330,7 @@ def _activity_by_node(
 
 
 def _infer_offer(sized: list[tuple[ResourceSize, tuple[float, float]]]) -> ResourceOffer | None:
-    """Of a node that has not told it: the most that was reserved on it."""
+    """Estimate the capacity of a node that did not report it, from its peak reservations."""
     if not sized:
         return None
     changes = sorted(

@@ -1,4 +1,4 @@
-"""A definition as a replay walks it: the real program, and what the data of steps says of time."""
+"""The simulator's model of a definition: the real program, plus the timing settings of its steps."""
 
 from __future__ import annotations
 
@@ -18,17 +18,20 @@ from node.language.v2.shapes import duration_s
 
 LOOPS: Final = ("for_each", "while_loop")
 _DEFAULT_MAX_CONCURRENCY: Final = 10
-"""Of a `for_each` that does not say."""
+"""The concurrency of a `for_each` that does not set one."""
 _VARIES: Final = re.compile(r"\b(inputs|execution)\b")
 _QUOTED: Final = re.compile(r"'[^']*'|\"[^\"]*\"")
 
 
 @dataclass(frozen=True, slots=True)
 class SimulatedLimits:
-    """`concurrency` and `rate`, each with the name under which it is shared. Keys that depend on inputs are not
-    recorded: `unknown` has all limits of a policy with such a key, and they cannot be replayed."""
+    """A policy's concurrency and rate limits, each with the name under which it is shared.
 
-    slot: tuple[str, int, str] | None = None  # (name, most, on_full)
+    Keys that depend on inputs are not recorded. A policy with such a key cannot be replayed, and all its limits are put
+    in `unknown`.
+    """
+
+    slot: tuple[str, int, str] | None = None  # (name, limit, on_full)
     rate: tuple[str, int, float] | None = None  # (name, burst, window_s)
     unknown: tuple[object, ...] = ()
 
@@ -38,22 +41,22 @@ class SimulatedLimits:
 
 @dataclass(frozen=True, slots=True)
 class SegmentModel:
-    """A segment. Of a loop `at_once` and `tolerated` are None where a template gives them."""
+    """A segment of the workflow. A loop's `max_concurrency` and `tolerated` are None if they are templates."""
 
     index: int
     steps: tuple[str, ...]
     labels: tuple[Labels, Labels]
     claim: LaneClaim | None
     limits: SimulatedLimits
-    timeout_s: float  # of an attempt
-    caught_by: frozenset[int]  # segments that take its failure
-    loop: str  # its type, or ""
+    timeout_s: float  # For one attempt.
+    caught_by: frozenset[int]  # The segments that catch its failure.
+    loop: str  # The loop's step type, or "".
     max_concurrency: int | None
     tolerated: int | None
 
 
 class WorkflowModel:
-    """Of one definition."""
+    """The segments, edges and limits of one definition."""
 
     def __init__(self, outline: WorkflowOutline) -> None:
         self.outline: Final = outline
@@ -67,15 +70,15 @@ class WorkflowModel:
             step.id: () if any(source == ITEM for source, _ in step.sources) else step.sources
             for step in outline.plan.steps
         }
-        """(step, port) of the edges that may make it run; none: it runs with its scope."""
+        """Each step's incoming edges, as (step, port). A step without any runs when its scope starts."""
         self.successors: Final[dict[tuple[str, str | None], list[str]]] = {}
-        """The steps at a port."""
+        """The steps that are connected to each (step, port)."""
         for step, sources in self.sources.items():
             for port in sources:
                 self.successors.setdefault(port, []).append(step)
 
     def delay_s(self, step: str) -> float | None:
-        """Of a `delay` whose duration is written out."""
+        """Return the duration of a `delay` step if it is a literal, and otherwise None."""
         outline_step = self.steps.get(step)
         return (
             duration_s(outline_step.data.get("duration"))

@@ -1,10 +1,11 @@
-"""Marks that are kept beside a workflow, the way of its classes, and sealing executions from before the marks.
+"""Data classifications stored separately from a workflow, data flow analysis, and re-encryption.
 
-ways.py, views.py, checking.py   classes through a workflow and its sub-workflows; whether marks fit it
-resealing.py                     older executions, on the node that is asked: read this first
-older.py, recipes.py             at the leader: which these are, and which classes their values get
-records.py, values.py            sealing one record; subjects.py: whom it is about
-leftovers.py                     dropping the payloads that they had before
+- `reencryption.py` applies a classification to past executions. Read this first.
+- `candidates.py` and `recipes.py` find those executions and the data classes of their values, on the leader.
+- `records.py` and `values.py` re-encrypt one execution. `subjects.py` recomputes its data subjects.
+- `payload_cleanup.py` deletes the payloads that re-encryption replaced.
+- `data_flow.py` and `views.py` show how data classes flow through a workflow and its sub-workflows.
+- `validation.py` checks a classification against the tenant and the workflow.
 """
 
 STABLE_ID = "marks"

@@ -1,4 +1,4 @@
-"""/v1/data/marks: `class` and `subject` for a workflow whose file stays as it is; and the way of classes."""
+"""Routes that classify a workflow's data without editing its file (/v1/data/marks), and show its data flow."""
 
 from __future__ import annotations
 
@@ -34,13 +34,16 @@ TAG: Final = "marks"
 TAG_ABOUT: Final = "Which values of a workflow are about people, and where they go"
 
 marks_bytes_max: Final = 16 * 1024
-"""Of one workflow's kept marks."""
+"""The maximum size of one workflow's stored classification."""
 _ClassesByName = Annotated[dict[ShortText, str | list[str]], Meta(max_length=200)]
 
 
 class MarksBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/data/marks/{workflow}`. `subjects`: expressions of `context` or `inputs` that say whom an execution is
-    about. `inputs`, `steps`: a class, or several, by the name of an input (`*`: all) and by the id of a step."""
+    """The data classification of a workflow, for `PUT /v1/data/marks/{workflow}`.
+
+    `subjects` are expressions over `context` or `inputs` that identify the data subjects of an execution. `inputs` maps
+    input names (`*` for all) to one or more data classes, and `steps` does the same for step ids.
+    """
 
     subjects: tuple[str, ...] = ()
     inputs: _ClassesByName = {}
@@ -48,7 +51,10 @@ class MarksBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ResealBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/data/marks/{workflow}/reseal`. `cursor`: of the answer before. `dry_run`: only count."""
+    """Options for `POST /v1/data/marks/{workflow}/reseal`.
+
+    `cursor` comes from the previous response. With `dry_run`, executions are only counted.
+    """
 
     cursor: Annotated[str, Meta(pattern=r"^[0-9]{1,18}(-[0-9]{1,18})?$(?!\n)")] | None = None
     dry_run: bool = False
@@ -56,7 +62,7 @@ class ResealBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 @Route("GET /v1/data/marks/{workflow}", "getMarks", Permission.DATA, {200: "Marks"}, problems=(400, 404, 503))
 async def get_classification(call: Call) -> AnyReply:
-    """The marks that are kept beside a workflow."""
+    """Get the stored data classification of a workflow."""
     call.query()
     return _reply(call, await call.call_leader(GetClassification(call.caller.tenant, _workflow(call))))
 
@@ -78,7 +84,7 @@ async def _classification_before(call: Call) -> object:
     before=_classification_before,
 )
 async def put_classification(call: Call) -> AnyReply:
-    """Keep marks beside a workflow, in the place of those kept before; they count for new executions."""
+    """Set or replace the stored data classification of a workflow. It applies to new executions."""
     workflow, fields = _workflow(call), await call.read(MarksBody)
     if (size := len(encode(fields))) > marks_bytes_max:
         raise TooLarge(
@@ -109,7 +115,7 @@ async def put_classification(call: Call) -> AnyReply:
     before=_classification_before,
 )
 async def delete_classification(call: Call) -> AnyReply:
-    """Remove the kept marks of a workflow; what is sealed stays so."""
+    """Delete the stored data classification of a workflow. Encrypted data stays encrypted."""
     await call.call_leader(DeleteClassificationMutation(call.caller.tenant, _workflow(call)))
     return Reply(b"", status=204, content_type="")
 
@@ -124,7 +130,7 @@ async def delete_classification(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_data_flow(call: Call) -> AnyReply:
-    """The way of each class of data through a registered workflow and its sub-workflows, kept marks counted in."""
+    """Show how each data class flows through a workflow and its sub-workflows, including stored classifications."""
     id, pin = workflow_reference_of(call)
     await call.check(Permission.WORKFLOWS, PolicyResource("Workflow", id))
     data_flow = await call.call_leader(GetDataFlow(call.caller.tenant, id, pin))
@@ -143,7 +149,10 @@ async def get_data_flow(call: Call) -> AnyReply:
     is_audited=True,
 )
 async def reencrypt_executions(call: Call) -> AnyReply:
-    """Seal ended executions that lack today's marks, for some seconds; go on while the answer has a `cursor`."""
+    """Re-encrypt ended executions with the current classification. Repeat while the response has a `cursor`.
+
+    Each request works for a few seconds.
+    """
     workflow, fields = _workflow(call), await call.read(ResealBody)
     tally = await ReencryptionRun(call, workflow, await _class_key(call), is_dry=fields.dry_run).run(
         fields.cursor
@@ -152,7 +161,7 @@ async def reencrypt_executions(call: Call) -> AnyReply:
 
 
 async def _class_key(call: Call) -> bytes:
-    """Members below level 8 could not read its row."""
+    """Return the tenant's class key. Raises Conflict below feature level 8, where nodes cannot read its row."""
     if call.node.level() < 8:
         raise Conflict(
             "marks need feature level 8 of the cluster: upgrade the nodes that `status` names first"

@@ -1,6 +1,6 @@
-"""Executions from before the marks, on the side of the leader: it finds them, and takes their new records.
+"""The leader's side of re-encryption: finds past executions, and accepts their new records.
 
-History is read in the order of acceptance, all of it: only its record tells whose child or fork an execution is.
+The whole history is read in order of acceptance, because only an execution's record shows whose child or fork it is.
 """
 
 from __future__ import annotations
@@ -33,35 +33,38 @@ if TYPE_CHECKING:
 
 page_executions_max: Final = 200
 record_bytes_max: Final = 16 * 1024 * 1024
-"""Of one that is resealed, beside its payloads: it travels in one frame, and grows."""
+"""The maximum size of a record to re-encrypt, without payloads. It must fit in one frame, even after it grows."""
 listed_ids_max: Final = 20
-"""Executions that an answer names, of each kind."""
+"""The maximum number of execution ids that a response lists in each category."""
 _READ_ROWS_MAX: Final = 5000
 _READ_BYTES_MAX: Final = 4 * 1024 * 1024
-_SLICE: Final = 200  # executions in one turn of the loop
-_ANCESTOR_DEPTH_MAX: Final = 100  # parents and origins, one above the other
+_SLICE: Final = 200  # executions between yields to the event loop
+_ANCESTOR_DEPTH_MAX: Final = 100  # the longest chain of parents and fork origins
 _FLUSH_WAIT_S: Final = 5.0
 _GENERATED_ID: Final = re.compile(r"[0-9a-f]{26}")
 
 
 class ReencryptionCandidate(Struct, frozen=True, array_like=True):
-    """An execution, for the node that seals it."""
+    """An execution, as sent to the node that re-encrypts it."""
 
     id: str
-    record: Plain  # b"": it is too big
-    rows: Plain  # encoded, by id: those that it names, or the one with its id
-    items: list[Plain]  # ids of the rows that its items have
-    workflow: str  # whose marks count
-    above: str  # its origin or parent, if that is to be resealed too
+    record: Plain  # b"" if it is too large
+    rows: Plain  # encoded key rows by id: those it refers to, or the one with its id
+    items: list[Plain]  # key row ids of its loop items
+    workflow: str  # the workflow whose classification applies
+    above: str  # its fork origin or parent, if that is a candidate too
 
     def __repr__(self) -> str:
         return f"Older({self.id})"
 
 
 class ReencryptionCandidatePage(Struct, frozen=True, array_like=True):
-    """`after`: where the next one begins; None: nothing follows. The first one tells of those that are live."""
+    """One page of executions to re-encrypt.
 
-    found: dict[int, ReencryptionCandidate]  # by number
+    `after` is where the next page starts, or None at the end. Only the first page reports live executions.
+    """
+
+    found: dict[int, ReencryptionCandidate]  # by execution number
     after: int | None
     now: float
     live: int = 0
@@ -69,7 +72,10 @@ class ReencryptionCandidatePage(Struct, frozen=True, array_like=True):
 
 
 async def history_after(leader: Coordinator, after: int) -> list[tuple[int, bytes]]:
-    """(number, record) of the next ended executions; from the beginning, after a flush. Raises Unavailable."""
+    """Return (number, record) for the next ended executions. Raises Unavailable.
+
+    A scan from the start first waits for a flush.
+    """
     if not leader.history_complete:
         raise Unavailable("the leader is still copying the history from another voter; try again later")
     if not after:
@@ -80,14 +86,14 @@ async def history_after(leader: Coordinator, after: int) -> list[tuple[int, byte
 
 
 def lacks_step_classes(recipe: ReencryptionRecipe, row: KeyRow) -> bool:
-    """Have steps more classes today than the runners of this row's execution knew?"""
+    """Return whether steps now have data classes that the runners of this row's execution did not know."""
     if set(merge_classes(*recipe.marks.steps.values())).difference(row.classes, row.erased):
-        return True  # a row names from its start what steps bring in
+        return True  # a key row lists its steps' data classes from the start
     return any(not set(classes) <= set(row.steps.get(id, ())) for id, classes in recipe.beside.items())
 
 
 class ReencryptionCandidateFinder:
-    """The executions of a workflow, with their sub-workflows and forks. For one question."""
+    """Finds the executions of a workflow, with their children and forks. One instance serves one query."""
 
     def __init__(self, leader: Coordinator, tenant: str, workflow: str) -> None:
         self._leader = leader
@@ -100,7 +106,7 @@ class ReencryptionCandidateFinder:
         self._recipes: dict[bytes, ReencryptionRecipe] = {}
 
     async def page(self, after: int) -> ReencryptionCandidatePage:
-        """Raises NotFound, Conflict for a workflow without marks."""
+        """Return the next page. Raises NotFound, or Conflict if the workflow has no classification."""
         live = [] if after else await self._live_candidates()
         rows, found, size = await history_after(self._leader, after), dict[int, ReencryptionCandidate](), 0
         for index, (number, record) in enumerate(rows):
@@ -117,12 +123,12 @@ class ReencryptionCandidateFinder:
         )
 
     async def find(self, id: str) -> ReencryptionCandidate | None:
-        """None: it is not kept any more."""
+        """Return one candidate, or None if the execution is no longer stored or does not belong to the workflow."""
         x = await self._execution(id)
         return await self._candidate(x) if x is not None and await self._includes(x) else None
 
     async def _live_candidates(self) -> list[str]:
-        """The live ones that lack marks."""
+        """Check that the workflow has a classification, and return the ids of live executions that lack it."""
         registered = self._analyzer.registered(self._workflow)
         if (self._tenant, self._workflow) not in self._leader.state.marks:
             if registered is None:
@@ -166,7 +172,11 @@ class ReencryptionCandidateFinder:
         return self._recipes[plan]
 
     def _is_own(self, x: Execution) -> bool:
-        """The original's route for a saved workflow has sent it along, under whatever id its file has."""
+        """Return whether the execution ran this workflow itself.
+
+        The compatibility route for saved workflows sends the definition inline, under whatever id its file has, so
+        plans are compared too.
+        """
         return _base_workflow_id(x) == self._workflow or (
             x.workflow_version is None and x.plan in self._plans
         )
@@ -210,7 +220,7 @@ class ReencryptionCandidateFinder:
 
 
 def row_id_of(x: Execution) -> bytes:
-    """Of the row that it has, or gets."""
+    """Return the id of the key row that the execution has, or will get."""
     if x.key_rows:
         return x.key_rows[0]
     return (
@@ -225,19 +235,23 @@ def _base_workflow_id(x: Execution) -> str:
 async def replace_record(
     leader: Coordinator, tenant: str, before: bytes, command: ReencryptExecution
 ) -> None:
-    """`before`: the SHA-256 of the record that was sealed. Raises Conflict when that is not the last one any more."""
+    """Propose the re-encrypted record of an execution.
+
+    `before` is the SHA-256 of the record that it was made from. Raises Conflict if that is no longer the latest record.
+    """
     new = decode_execution(command.record)
     with acting_as(None), leader._operations.holding_record(new.id):
         await leader.read_barrier()
         x, plan = await leader.live_or_ended(new.id)
         is_last = sha256(encode_execution(x)).digest() == before
         if not is_last and replace(x, payloads=new.payloads) == new:
-            return  # an earlier leader has taken it; with the last record only its rows change
+            # An earlier leader already stored it. If `is_last` holds, an equal record means that only key rows change.
+            return
         is_same = (x.number, x.plan, x.status, x.tenant) == (new.number, new.plan, new.status, new.tenant)
         if not is_same or x.tenant != tenant or not is_last:
             raise Conflict(f"execution {x.id} has changed meanwhile")
         if all(pin in leader.state.packages for pin in plan.packages):
             await leader._operations._propose(command, x, plan, len(encode(command)))
-        else:  # the state takes no definition that cannot run
+        else:  # the state rejects definitions that cannot run
             command = replace(command, definition=(await leader.fetch_plan(x.plan), encode(plan)))
             await leader.propose(command, size=len(encode(command)))

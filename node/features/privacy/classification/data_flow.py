@@ -1,5 +1,7 @@
-"""The way of classes through a workflow and the registered ones that it starts. At the leader; plans are compiled and
-walked off the loop."""
+"""Analyzes how data classes flow through a workflow and the registered workflows that it starts.
+
+This runs on the leader. Plans are compiled and traversed outside the event loop.
+"""
 
 from __future__ import annotations
 
@@ -27,30 +29,30 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 analyzed_workflows_max: Final = 100
-"""Sub-workflows that one question follows, each with the classes that it is given."""
+"""The maximum number of sub-workflows that one query analyzes. Each set of input classes counts separately."""
 LEGACY_VERSION_WARNING: Final = (
     "this version was registered below feature level 8, so its `class` and `subject` mark nothing: "
     "register it again"
 )
 
 InputClasses = Mapping[str, DataClasses]
-"""The classes of inputs, as in `Marks.inputs`."""
+"""Data classes by input name, as in `WorkflowClassification.inputs`."""
 
 
 @dataclass(frozen=True, slots=True)
 class DataFlowAnalysis:
-    """One plan with all its marks. Steps are there by id."""
+    """The data flow of one plan under all its classifications. Steps are identified by id."""
 
     plan: Plan
     subjects: tuple[str, ...]
     spread: ClassPropagator
     data_flow: ClassifiedDataFlow
-    child_inputs: Mapping[str, InputClasses]  # by each `sub_workflow` step
-    children: Mapping[str, SubWorkflowAnalysis]  # of those of them that were followed
+    child_inputs: Mapping[str, InputClasses]  # for each `sub_workflow` step
+    children: Mapping[str, SubWorkflowAnalysis]  # for those steps whose sub-workflow was analyzed
 
     @property
     def result_classes(self) -> DataClasses:
-        """Of its result."""
+        """The data classes of the workflow's result."""
         return merge_classes(
             *[self.data_flow.results[self.plan.steps[index].id] for index in self.plan.terminals]
         )
@@ -58,45 +60,48 @@ class DataFlowAnalysis:
 
 @dataclass(frozen=True, slots=True)
 class SubWorkflowAnalysis:
-    """A registered workflow, as a step starts it."""
+    """The analysis of a registered workflow, with the inputs that a step passes to it."""
 
     workflow: str
     version: int
     analysis: DataFlowAnalysis
-    coming: SubWorkflowAnalysis | None = None  # during a release, the version that gets the other starts
+    # during a canary release, the version that gets the other starts
+    coming: SubWorkflowAnalysis | None = None
 
     @property
     def versions(self) -> tuple[SubWorkflowAnalysis, ...]:
-        """All that the step may start."""
+        """All versions that the step may start."""
         return (self,) if self.coming is None else (self, self.coming)
 
 
 class DataFlowAnalyzer:
-    """For one question about one tenant."""
+    """Analyzes the workflows of one tenant, and caches the results for one query."""
 
     def __init__(self, leader: Coordinator, tenant: str) -> None:
         self._leader = leader
         self._tenant = tenant
         self._plans: dict[bytes, Plan] = {}
-        self._children: dict[
-            object, SubWorkflowAnalysis | None
-        ] = {}  # None: it is being followed, and starts itself
+        # None while in progress, which stops recursion
+        self._children: dict[object, SubWorkflowAnalysis | None] = {}
 
     def stored_classification(self, workflow: str) -> WorkflowClassification:
-        """Empty ones where none are kept."""
+        """Return the stored classification of a workflow, or an empty one."""
         return self._leader.state.marks.get((self._tenant, workflow)) or WorkflowClassification()
 
     def shortest_retention_s(self, classes: DataClasses) -> float | None:
-        """None: all are kept as long as the history."""
+        """Return the shortest retention period of the data classes, or None if all last as long as the history."""
         found = [self._leader.state.classes.named(self._tenant, name) for name in classes]
         return min((each.keep_s for each in found if each and each.keep_s is not None), default=None)
 
     def registered(self, workflow: str) -> StoredWorkflow | None:
-        """None: it is not."""
+        """Return the workflow, or None if it is not registered."""
         return self._leader.state.workflows.get(key_of(self._tenant, workflow))
 
     async def plan(self, workflow: str, name: bytes) -> Plan:
-        """By its hash, with those of its marks that count for this workflow. Raises NotFound, RequestInvalid."""
+        """Return the plan with this hash, with only the classification that is in effect for the workflow.
+
+        Raises NotFound or RequestInvalid.
+        """
         if name not in self._plans:
             compiled = await self._compiled(name)
             assert compiled.full_plan is not None, "the language's compiler gives it"
@@ -108,7 +113,7 @@ class DataFlowAnalyzer:
         )
 
     async def _compiled(self, name: bytes) -> CompiledDefinition:
-        """The packages of an ended execution may be removed, or have come again with other steps."""
+        """Compile a plan, even if its packages were since removed or added again with different steps."""
         leader, payload = self._leader, await self._leader.fetch_plan(name)
         try:
             return await leader._definitions.compiled(payload, name)
@@ -119,12 +124,14 @@ class DataFlowAnalyzer:
         return await leader._definitions.compile_with_placeholders(payload, decode_control(control))
 
     async def current_plan(self, workflow: str) -> Plan | None:
-        """Of the live version; without one, of the newest. None: it is not registered."""
+        """Return the plan of the live version, or else of the newest. Return None if the workflow is not
+        registered.
+        """
         found = self.registered(workflow)
         return None if found is None else await self.plan(workflow, found.current.plan)
 
     async def upcoming_plans(self, workflow: str) -> list[Plan]:
-        """Of the other versions that a label points to, and of the newest."""
+        """Return the plans of the labelled versions and of the newest version, except the current one."""
         found = self.registered(workflow)
         if found is None:
             return []
@@ -133,7 +140,10 @@ class DataFlowAnalyzer:
         return [await self.plan(workflow, name) for name in names]
 
     async def analyze(self, plan: Plan, *more: WorkflowClassification) -> DataFlowAnalysis:
-        """With the plan's own marks and these. What a sub-workflow gives back counts as brought in by its step."""
+        """Analyze a plan with its own classification and the additional ones.
+
+        The data classes that a sub-workflow returns count as added by the step that starts it.
+        """
         plan = _without_declassification(plan, {id for each in more for id in each.steps})
         marks = [plan.classification or WorkflowClassification(), *more]
         subjects = tuple(dict.fromkeys(text for each in marks for text in each.subjects))
@@ -190,12 +200,15 @@ class DataFlowAnalyzer:
 
 def _load_with_classification(whole: Callable[[], Plan]) -> Plan:
     plan = whole()
-    _ = plan.classification  # worked out here, off the loop
+    _ = plan.classification  # computed here, outside the event loop
     return plan
 
 
 def _with_effective_classification(plan: Plan, marks: WorkflowClassification | None) -> Plan:
-    """Without the keys that are an editor's. Runners let go at `none` anyway."""
+    """Return the plan without the `class` and `subject` keys that are only an editor's metadata.
+
+    `"class": "none"` is retained, because runners declassify at such a step in any case.
+    """
     written = plan.definition.classification
     if marks == plan.classification:
         return plan
@@ -213,7 +226,7 @@ def _with_effective_classification(plan: Plan, marks: WorkflowClassification | N
 
 
 def _without_declassification(plan: Plan, classified: set[str]) -> Plan:
-    """A kept mark at a step goes before its `"class": "none"`."""
+    """Remove `"class": "none"` from the steps that have a stored classification, which takes precedence."""
     written = plan.definition.classification
     steps = {id: classes for id, classes in written.steps.items() if classes or id not in classified}
     if steps == written.steps:

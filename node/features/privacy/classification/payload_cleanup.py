@@ -1,5 +1,8 @@
-"""The payloads that resealed executions had before. Equal values are one payload, and nothing counts the ended
-executions that name it: so the leader searches the history before it drops one."""
+"""Deletes the payloads that re-encryption has replaced.
+
+Equal values share one payload, and references from ended executions are not counted. The leader therefore scans the
+history before it deletes a payload.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,10 @@ _REFERENCE: Final = re.compile(re.escape(REFERENCE_MARKER) + b"(?=(.{%d}))" % HA
 
 
 class PayloadCleanupProgress(Struct, frozen=True, array_like=True):
-    """How far a search is. `after` None: it is over; `staying`: payloads that this piece has found to be needed."""
+    """The position of a payload cleanup scan.
+
+    `after` is None when the scan is finished. `staying` counts the payloads that this batch found to be still in use.
+    """
 
     began: float
     after: int | None
@@ -35,7 +41,10 @@ class PayloadCleanupProgress(Struct, frozen=True, array_like=True):
 async def advance_payload_cleanup(
     leader: Coordinator, tenant: str, started_at: float, after: int
 ) -> PayloadCleanupProgress:
-    """The next piece; `after` 0 begins one. Raises Unavailable, and what proposing does."""
+    """Run the next batch of the scan. An `after` of 0 starts a new scan.
+
+    Raises Unavailable, and any error from proposing a command.
+    """
     await leader.read_barrier()
     started_at = min(started_at, leader.cluster_clock.now()) if after else leader.cluster_clock.now()
     if not _replaced_before(leader, tenant, started_at, 1):

@@ -1,4 +1,4 @@
-"""What nodes ask the leader about marks."""
+"""Leader queries and mutations for data classification and re-encryption."""
 
 from __future__ import annotations
 
@@ -40,14 +40,14 @@ if TYPE_CHECKING:
 
 
 class ClassificationView(Struct, frozen=True, array_like=True):
-    """The kept marks of a workflow."""
+    """The stored classification of a workflow, with warnings about it."""
 
     marks: WorkflowClassification
     warnings: list[str]
 
 
 class GetClassification(Query[ClassificationView], frozen=True, tag=1):
-    """Raises NotFound."""
+    """Returns the stored classification of a workflow. Raises NotFound."""
 
     method = "engine.marks"
     asked_by = "any node"
@@ -65,7 +65,7 @@ class GetClassification(Query[ClassificationView], frozen=True, tag=1):
 
 
 class PutClassificationMutation(Mutation[ClassificationView], frozen=True, tag=210):
-    """Raises RequestInvalid, Overloaded."""
+    """Validates and stores the classification of a workflow. Raises RequestInvalid or Overloaded."""
 
     asked_by = "any node"
     tenant: str
@@ -89,7 +89,10 @@ class PutClassificationMutation(Mutation[ClassificationView], frozen=True, tag=2
 async def _check_names(
     analyzer: DataFlowAnalyzer, workflow: str, marks: WorkflowClassification, current: Plan
 ) -> None:
-    """What is new in a version may be marked before that gets its first start."""
+    """Check step and input names against the current version, or else against an upcoming one.
+
+    This allows new steps and inputs to be classified before their version first runs.
+    """
     try:
         check_names(marks, current)
     except RequestInvalid:
@@ -101,7 +104,7 @@ async def _check_names(
 
 
 class DeleteClassificationMutation(Mutation[None], frozen=True, tag=211):
-    """Raises NotFound."""
+    """Deletes the stored classification of a workflow. Raises NotFound."""
 
     asked_by = "any node"
     tenant: str
@@ -116,7 +119,10 @@ class DeleteClassificationMutation(Mutation[None], frozen=True, tag=211):
 
 
 class GetDataFlow(Query[Plain], frozen=True, tag=2):
-    """A WayView in JSON, of a registered workflow; `version` None: the current one. Raises NotFound."""
+    """Returns the `DataFlowView` of a registered workflow as JSON. Raises NotFound.
+
+    A `version` of None selects the current version.
+    """
 
     method = "engine.marks"
     asked_by = "any node"
@@ -137,11 +143,11 @@ class GetDataFlow(Query[Plain], frozen=True, tag=2):
         return json.encode(replace(view, warnings=classification_warnings(self.workflow, stored, analysis)))
 
 
-# ---- executions from before the marks -----------------------------------------------------------------------------
+# ---- re-encryption of past executions ----------------------------------------------------------------------
 
 
 class ListReencryptionCandidates(Query[ReencryptionCandidatePage], frozen=True, tag=3):
-    """Those behind the number `after`. Raises NotFound, Conflict, Unavailable."""
+    """Lists the candidates after execution number `after`. Raises NotFound, Conflict or Unavailable."""
 
     method = "engine.marks"
     tenant: str
@@ -153,7 +159,7 @@ class ListReencryptionCandidates(Query[ReencryptionCandidatePage], frozen=True, 
 
 
 class GetReencryptionCandidate(Query[ReencryptionCandidate | None], frozen=True, tag=4):
-    """The parent or origin of one of them."""
+    """Returns one candidate, typically the parent or fork origin of another."""
 
     method = "engine.marks"
     tenant: str
@@ -165,7 +171,7 @@ class GetReencryptionCandidate(Query[ReencryptionCandidate | None], frozen=True,
 
 
 class GetReencryptionRecipe(Query[ReencryptionRecipe], frozen=True, tag=5):
-    """Raises NotFound, RequestInvalid for a plan that is not kept, or does not load any more."""
+    """Returns the recipe for a plan. Raises NotFound or RequestInvalid if the plan is gone or no longer loads."""
 
     method = "engine.marks"
     tenant: str
@@ -178,7 +184,10 @@ class GetReencryptionRecipe(Query[ReencryptionRecipe], frozen=True, tag=5):
 
 
 class ReencryptExecutionMutation(Mutation[None], frozen=True, tag=212):
-    """See `replace_record`. Only voters ask these: they have the rows of keys anyway."""
+    """Stores a re-encrypted record (see `replace_record`).
+
+    Only voters may send the re-encryption requests, because they already have the key rows.
+    """
 
     is_remembered = False
     tenant: str
@@ -192,7 +201,7 @@ class ReencryptExecutionMutation(Mutation[None], frozen=True, tag=212):
 
 
 class CleanUpReplacedPayloads(Mutation[PayloadCleanupProgress], frozen=True, tag=214):
-    """See `leftovers.search`."""
+    """Runs one batch of `advance_payload_cleanup`."""
 
     tenant: str
     began: float

@@ -1,4 +1,4 @@
-"""Today's marks of a workflow, applied to the plan that an older execution has run by."""
+"""Builds re-encryption recipes: a workflow's current classification, applied to a past execution's plan."""
 
 from __future__ import annotations
 
@@ -23,34 +23,34 @@ from node.values.fields import Plain
 
 
 class StepRecipe(Struct, frozen=True, array_like=True):
-    """The classes of what one step leaves behind."""
+    """The data classes of the values that one step produces."""
 
     id: str
     type: str
     result: DataClasses
     failure: DataClasses
-    brings: DataClasses  # into its result, also from its sub-workflow
+    brings: DataClasses  # added to its result by the step or its sub-workflow
     parts: dict[str, DataClasses]  # see `StepFlow.parts`
-    handed: dict[str, DataClasses]  # to the inputs of its sub-workflow
-    loop: int  # the step whose body it is in; -1: none
+    handed: dict[str, DataClasses]  # passed to the inputs of its sub-workflow
+    loop: int  # index of the enclosing loop step, or -1
     segment: int
 
 
 class LoopRecipe(Struct, frozen=True, array_like=True):
-    """A `for_each`."""
+    """Describes how to recompute the items and data subjects of a `for_each` step."""
 
     subjects: tuple[str, ...]
-    items: Plain  # their template, encoded; b"": they are the result of the first of `sources` that has one
+    items: Plain  # the encoded items template; if b"", the first available result among `sources` is used
     sources: tuple[str, ...]
-    inputs: tuple[str, ...] | None  # that it reads; None: all
-    steps: tuple[int, ...]  # the same, outside of loops
-    is_told: bool  # by these and the items around it; else its items cannot be had again
-    sees_more: bool  # of classes, than these have
-    is_closed: bool  # its body reads nothing marked from outside of loops
+    inputs: tuple[str, ...] | None  # the inputs that it reads; None means all
+    steps: tuple[int, ...]  # the steps outside loops that it reads
+    is_told: bool  # whether those and the enclosing items suffice to recompute its items
+    sees_more: bool  # whether it sees data classes beyond those of `inputs` and `steps`
+    is_closed: bool  # whether its body reads no classified data from outside loops
 
 
 class ReencryptionRecipe(Struct, frozen=True, array_like=True):
-    """How executions of one plan are to be sealed. Steps are there by their index."""
+    """Describes how to re-encrypt the executions of one plan. Steps are identified by index."""
 
     marks: WorkflowClassification
     classes: DataClasses
@@ -58,16 +58,19 @@ class ReencryptionRecipe(Struct, frozen=True, array_like=True):
     first_steps: list[int]  # by segment
     loops: dict[int, LoopRecipe]
     state: DataClasses
-    beside: dict[str, DataClasses]  # of steps, which the plan does not say itself: `KeyRow.steps`
-    takes_back: bool  # a step that has let go of classes in this plan does not today
-    keys: tuple[str, ...]  # the expressions of its policies
-    keep_s: float | None  # the shortest time of its classes
+    beside: dict[str, DataClasses]  # step classes that the plan does not declare: `KeyRow.steps`
+    takes_back: bool  # a step that declassified data in this plan no longer does
+    keys: tuple[str, ...]  # the key expressions of its policies
+    keep_s: float | None  # the shortest retention period of its data classes
 
 
 async def build_recipe(
     analyzer: DataFlowAnalyzer, workflow: str, name: bytes, given: InputClasses
 ) -> ReencryptionRecipe:
-    """For the plan with this hash. `given`: by a parent. Raises NotFound, RequestInvalid."""
+    """Build the recipe for the plan with the hash `name`. Raises NotFound or RequestInvalid.
+
+    `given` has the data classes of the inputs that a parent execution passes.
+    """
     own, current, stored = (
         await analyzer.plan(workflow, name),
         await analyzer.current_plan(workflow),
@@ -81,8 +84,11 @@ async def build_recipe(
 
 
 def apply_classification(plan: Plan, current: Plan, stored: WorkflowClassification) -> DeclaredClassification:
-    """The plan's own marks with those of the current version and the kept ones, by names. What that does not know
-    may have been renamed, and gets the classes that could be its own."""
+    """Merge the plan's own classification with the current version's and the stored one, by name.
+
+    An input or step that the current version lacks may have been renamed, so it gets every data class that could be its
+    own.
+    """
     own, new = plan.definition.classification, current.definition.classification
     inputs, steps = _merge_by_name(new.inputs, stored.inputs), _merge_by_name(new.steps, stored.steps)
     ours, theirs = {step.id: step for step in plan.steps}, {step.id: step for step in current.steps}
@@ -128,7 +134,7 @@ def _merge_by_name(
 
 
 def _input_names(plan: Plan) -> set[str]:
-    """What level 1 reads is only guessed."""
+    """Return the inputs that a plan declares or reads. Reads in language version 1 are guesses, and are omitted."""
     read = [flow.reads.inputs or () for flow in flows_of(plan)] if plan.level > 1 else []
     return set(plan.definition.inputs).union(*read) - {EVERY_INPUT}
 

@@ -1,4 +1,4 @@
-"""Everything in the record of an ended execution that has a value, sealed by a recipe."""
+"""Re-encrypts every value in the record of an ended execution, according to a recipe."""
 
 from __future__ import annotations
 
@@ -32,23 +32,23 @@ from node.values.references import array_of, fields_of, items_of, object_of, tex
 
 _BY: Final = codec.encode("by")
 _PLAIN_DIGEST_BYTES: Final = 32
-_HASHED_KEY_PREFIX: Final = "~"  # so begins what stands for a key (`Seals.mark`)
+_HASHED_KEY_PREFIX: Final = "~"  # see `Encryptor.hash_text`
 
 
 def inputs_of(x: Execution) -> list[tuple[bytes, bytes]]:
-    """(encoded name, encoded value)"""
+    """Return the inputs of an execution as encoded (name, value) pairs."""
     return (fields_of(x.context) if x.context is not None else None) or []
 
 
 def _without_input_hash(entry: JournalEntry) -> JournalEntry:
-    """It would go on telling which executions were about the same person."""
+    """Remove an entry's input hash, which would still reveal which executions concern the same person."""
     if entry.usage is None or not (usage := decode_usage(entry.usage)).input_hash:
         return entry
     return replace(entry, usage=encode_usage(replace(usage, input_hash="")))
 
 
 class RecordReencryptor:
-    """Changes the execution that it is given."""
+    """Re-encrypts one execution in place."""
 
     def __init__(self, x: Execution, recipe: ReencryptionRecipe, reencryptor: ValueReencryptor) -> None:
         self._x = x
@@ -58,7 +58,10 @@ class RecordReencryptor:
         self._by_id = {step.id: step for step in recipe.steps}
 
     async def are_sources_encrypted(self) -> bool:
-        """Do inputs, and results of steps that bring classes in, have theirs? Then runners have seen to the rest."""
+        """Return whether the inputs, and the results of steps that add data classes, already have their classes.
+
+        If they do, the runners have also encrypted everything that derives from them.
+        """
         wanted = [(value, classes_of_input(self._recipe.marks, name)) for name, value in inputs_of(self._x)]
         wanted += [(value, self._recipe.steps[step].brings) for step, value in self._x.outputs.items()]
         for value, classes in wanted:
@@ -67,7 +70,7 @@ class RecordReencryptor:
         return True
 
     def hosts(self) -> list[str]:
-        """Where its steps have sent marked values, as far as the definition tells."""
+        """Return the hosts to which steps sent classified values, as far as the definition shows."""
         recipe, x = self._recipe, self._x
         started = {
             entry.segment for entry in x.journal if entry.kind in (EntryKind.SCHEDULED, EntryKind.DONE)
@@ -81,11 +84,12 @@ class RecordReencryptor:
         ]
 
     async def cache_keys(self) -> list[str]:
-        """The names under which its steps have put marked values into the cache."""
+        """Return the cache keys under which steps stored classified values."""
         names, tenant_encryptor = [], self._reencryptor.tenant_encryptor
         for at, value in self._x.outputs.items():
             step = self._recipe.steps[at]
-            if step.type == "cache" and step.failure and step.parts:  # at level 1 it is in the shared state
+            # language version 1 caches in the shared state
+            if step.type == "cache" and step.failure and step.parts:
                 output = await self._reencryptor.read_plaintext(value)
                 if isinstance(output, dict) and output.get("operation") == "set":
                     names.append(str(output.get("key")))
@@ -96,7 +100,7 @@ class RecordReencryptor:
         )
 
     async def reencrypt(self) -> None:
-        """Raises SealBroken, and what storing payloads does."""
+        """Re-encrypt all values of the execution. Raises DecryptionFailed, and any error of the payload store."""
         x, recipe, reencryptor = self._x, self._recipe, self._reencryptor
         self._hash_keys()
         if inputs := inputs_of(x):
@@ -146,7 +150,7 @@ class RecordReencryptor:
             scope.outputs[at] = await self._reencryptor.reencrypt_value(
                 value, step.failure if is_failure else step.result
             )
-        if scope.brought:  # a retry of this fork waits anew, and computes the items of its loops
+        if scope.brought:  # a retry of this fork waits again, and recomputes its loop items
             scope.brought = {
                 segment: InheritedProgress(each.given) for segment, each in scope.brought.items()
             }
@@ -205,7 +209,10 @@ class RecordReencryptor:
         )
 
     def _has_classified_items(self, at: int) -> bool:
-        """As a runner will find it at a retry. Where their digests differ, items that are done run again."""
+        """Return whether a runner will consider the loop's items classified when the execution is retried.
+
+        The result must match the runner's. Otherwise the digests differ, and completed items run again.
+        """
         loop, recipe = self._recipe.loops.get(at), self._recipe
         if loop is None:
             return False
@@ -221,7 +228,7 @@ class RecordReencryptor:
         )
 
     async def _encrypt_signal(self, value: bytes, classes: DataClasses) -> bytes:
-        """Of a decision the coordinator has to read who has decided, and how."""
+        """Encrypt a signal. For an approval, the approver and the outcome stay readable to the coordinator."""
         fields = dict(fields_of(value) or ())
         has_approval = any(step.type == "approval" for step in self._recipe.steps)
         if not has_approval or _BY not in fields or len(PLAINTEXT_FIELDS & fields.keys()) < 2:
@@ -273,7 +280,7 @@ class RecordReencryptor:
         approval.size = sum(map(len, approval.values()))
 
     def _encrypt_error(self, error: StepError | None) -> StepError | None:
-        """One of no step may tell of anything."""
+        """Encrypt an error. One that belongs to no step may quote anything, so it gets all data classes."""
         if error is None:
             return None
         step = self._by_id.get(error.node or "")

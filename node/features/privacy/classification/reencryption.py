@@ -1,5 +1,8 @@
-"""Sealing older executions, on the node that was asked. Each is one command, after those above it: a child
-needs the row of its parent. Nothing is kept between pages, so a run may end anywhere and be repeated."""
+"""Re-encrypts past executions with the current classification, on the node that received the request.
+
+Each execution takes one command. Ancestors go first, because a child needs the key row of its parent. No state is
+carried between pages, so a run can stop anywhere and be repeated.
+"""
 
 from __future__ import annotations
 
@@ -45,13 +48,13 @@ from node.values.data_subjects import merge_digests
 from node.values.encryption import DecryptionFailed
 from node.values.references import REFERENCE_MARKER, ReferenceInvalid, find_references
 
-_BATCH_SIZE: Final = 25  # their commands share an entry of the log
-_REQUEST_S: Final = 5.0  # then it answers with what it has done
+_BATCH_SIZE: Final = 25  # their commands share one log entry
+_REQUEST_S: Final = 5.0  # after this time, a request returns its partial result
 _decode_rows: Final = msgspec.msgpack.Decoder(dict[bytes, KeyRow]).decode
 
 
 class ReencryptionReport(Struct):
-    """What one request has done; it is the answer's JSON. Lists name the first ones."""
+    """The result of one request, which is also its JSON response. The lists hold only the first few ids."""
 
     sealed: int = 0
     unchanged: int = 0
@@ -68,7 +71,7 @@ class ReencryptionReport(Struct):
 
 @dataclass(frozen=True, slots=True)
 class _Reencrypted:
-    """An execution that has today's marks, as those below it need it."""
+    """The data that children and forks need about an execution that has the current classification."""
 
     id: bytes
     row: KeyRow
@@ -78,7 +81,7 @@ class _Reencrypted:
 
 
 class ReencryptionRun:
-    """For one request."""
+    """Re-encrypts executions for the duration of one API request."""
 
     def __init__(self, call: Call, workflow: str, class_key: bytes, *, is_dry: bool) -> None:
         self._call = call
@@ -96,7 +99,11 @@ class ReencryptionRun:
         self._deadline = asyncio.get_running_loop().time() + _REQUEST_S
 
     async def run(self, cursor: str | None) -> ReencryptionReport:
-        """A cursor is a place in the history; once old payloads are searched for, with the microsecond since when."""
+        """Work from `cursor` until everything is done or the time is up.
+
+        A cursor is a position in the history. During payload cleanup, it also holds the start time of the cleanup in
+        microseconds.
+        """
         await self._call.node.vault.catch_up(self._tenant)
         cursor = await self._next(cursor or "0")
         while cursor is not None and self._has_time():
@@ -120,7 +127,7 @@ class ReencryptionRun:
         return None if progress.after is None else f"{progress.after}-{progress.began * 1e6:.0f}"
 
     async def _reencrypt_page(self, after: int) -> int | None:
-        """Where the next one begins; None: nothing follows."""
+        """Re-encrypt one page. Return where the next page starts, or None at the end."""
         page = await self._call.call_leader(ListReencryptionCandidates(self._tenant, self._workflow, after))
         self._page, self._now, self._done = {each.id: each for each in page.found.values()}, page.now, {}
         self._report.later += page.live
@@ -133,7 +140,7 @@ class ReencryptionRun:
                 and position < len(page.found)
                 and REFERENCE_MARKER not in each.record
             ):
-                continue  # payloads are in memory for one at a time
+                continue  # only one execution's payloads are in memory at a time
             for outcome in await asyncio.gather(*map(self._reencrypt_once, batch), return_exceptions=True):
                 if isinstance(outcome, BaseException):
                     raise outcome
@@ -143,7 +150,10 @@ class ReencryptionRun:
         return page.after
 
     async def _reencrypt_once(self, id: str) -> _Reencrypted | None:
-        """None: it cannot be now. One of another page counts here only if it is changed here."""
+        """Re-encrypt an execution unless that was already tried. Return None if it is not possible now.
+
+        An execution from another page is counted only if this call changes it.
+        """
         report = self._report if id in self._page else ReencryptionReport()
         async with self._locks[id]:
             if id in self._done:
@@ -175,14 +185,14 @@ class ReencryptionRun:
     async def _reencrypt_with_ancestors(
         self, candidate: ReencryptionCandidate, report: ReencryptionReport
     ) -> _Reencrypted | None:
-        """Raises Conflict for one that has to wait."""
+        """Re-encrypt an execution after its ancestors. Raises Conflict if it has to wait."""
         if not candidate.record:
             raise TooLarge(f"its record is too big (limit: record_bytes_max={record_bytes_max})")
         x = decode_execution(candidate.record)
         ancestor = await self._reencrypt_once(candidate.above) if candidate.above and x.status else None
         if not x.status or (candidate.above and ancestor is None):
             if x.key_rows or x.id in report.later_ids:
-                return None  # if it lacks marks, it or the one above it is counted among the live ones
+                return None  # if it lacks the classification, it or its ancestor is already counted as live
             raise Conflict("it has not ended, or the one above it is not sealed")
         given = {} if ancestor is None else ancestor.given
         if ancestor is not None and x.parent is not None:
@@ -272,7 +282,10 @@ def _payloads_in(x: Execution) -> list[bytes]:
 
 
 def _with_keys(row: KeyRow | None, id: bytes, x: Execution, classes: DataClasses) -> KeyRow:
-    """A new row, or one that has lost its seed with parts for the classes that it never had."""
+    """Return a key row with keys for `classes`, creating the row if there is none.
+
+    A row whose seed was erased gets new key parts for the data classes that it never had.
+    """
     if row is None:
         execution = "" if id.hex() == x.id else x.id
         return KeyRow(
@@ -296,7 +309,10 @@ def _with_classification(
 
 
 def _link_to_ancestor(row: KeyRow, x: Execution, ancestor: _Reencrypted | None, own: bytes) -> KeyRow:
-    """Tied to the row of its parent or origin, as it would have been at its start. `own`: whom it names itself."""
+    """Link a key row to that of its parent or fork origin, as the start of the execution would have.
+
+    `own` has the digests of the execution's own data subjects.
+    """
     if ancestor is None:
         return row
     subjects = merge_digests(row.subjects, ancestor.row.subjects)

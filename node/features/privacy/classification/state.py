@@ -1,4 +1,7 @@
-"""Commands that change kept marks, whose table is the coordinator's, and that seal older executions."""
+"""Commands that change stored classifications and re-encrypt past executions.
+
+The table of classifications belongs to the coordinator.
+"""
 
 from __future__ import annotations
 
@@ -29,11 +32,14 @@ from node.values.classified_inputs import classes_in
 from node.values.data_subjects import merge_digests
 
 marks_per_tenant_max: Final = 2_000
-"""Workflows with kept marks: all are in memory on every voter. It decides inside of `apply`."""
+"""The maximum number of a tenant's stored classifications, which every voter holds in memory.
+
+The limit is enforced in `apply`, so it must be equal on all replicas.
+"""
 
 
 class PutClassification(Command, frozen=True, tag=210):
-    """In the place of those that were kept for this workflow."""
+    """Stores the classification of a workflow, replacing any earlier one."""
 
     feature_level = 8
     tenant: str
@@ -59,7 +65,7 @@ class PutClassification(Command, frozen=True, tag=210):
 
 
 class DeleteClassification(Command, frozen=True, tag=211):
-    """What is sealed stays so."""
+    """Deletes the stored classification of a workflow. Encrypted data stays encrypted."""
 
     feature_level = 8
     tenant: str
@@ -73,16 +79,16 @@ class DeleteClassification(Command, frozen=True, tag=211):
         return AuditDescription("deleteMarks", self.workflow)
 
 
-# ---- executions from before the marks -----------------------------------------------------------------------------
+# ---- re-encryption of past executions ----------------------------------------------------------------------
 
 REPLACED_PAYLOADS: Final = Table(
     "replaced_payloads", "tenant TEXT, hash BLOB, since REAL", Rows[tuple[str, bytes], float], home="tenant"
 )
-"""Payloads of a tenant that a resealed execution has let go of, until it is known whether others need them."""
+"""Payloads that re-encryption has replaced, listed until it is known whether other executions use them."""
 
 
 class LoopItemKeyRow(Struct, frozen=True, array_like=True):
-    """The row of a loop's item. It has the subjects of its execution beside these."""
+    """The key row of a loop item. The stored row also gets the data subjects of its execution."""
 
     id: bytes
     subjects: bytes
@@ -90,23 +96,25 @@ class LoopItemKeyRow(Struct, frozen=True, array_like=True):
 
 
 def key_row_digest(row: KeyRow | None) -> bytes:
-    """Tells whether it has changed."""
+    """Return a hash of the key row, to detect concurrent changes."""
     return b"" if row is None else sha256(encode(row)).digest()
 
 
 class ReencryptExecution(InternalCommand, frozen=True, tag=212):
-    """Another record for an execution that has ended, with the row of keys that it is sealed under. That the record
-    before was still the last one is the leader's to see to (older.py)."""
+    """Replaces the record of an ended execution, and stores the key row that it is encrypted under.
+
+    The leader must check that the replaced record is still the latest one (`candidates.py`).
+    """
 
     feature_level = 8
     record: bytes
     row: KeyRow
-    instead_of: bytes  # `digest_of` the row before
+    instead_of: bytes  # `key_row_digest` of the previous row
     items: list[LoopItemKeyRow]
-    payloads: list[bytes]  # that it had before
-    cached: list[str]  # names in the cache under which it has put values
+    payloads: list[bytes]  # the payloads of the previous record
+    cached: list[str]  # cache keys under which it stored values
     definition: tuple[bytes, bytes] | None = (
-        None  # level 11: payload and control, where its package is removed
+        None  # feature level 11: payload and control plan, if its package was removed
     )
 
     def apply(self, context: ApplyContext) -> None:
@@ -128,7 +136,7 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
             found = state.keyed.cache.get((x.tenant, name))
             if found is not None and key_scope_of(found.value) is None:
                 state.keyed.delete((x.tenant, name), context.now)
-        recording = x.recording  # it has the plain values
+        recording = x.recording  # the recording has the plaintext values
         x.recording = x.moves = x.told = x.rules = 0
         context.fx.rewritten += (FinishedExecution(x, definition, context.now, recording),)
 
@@ -157,7 +165,7 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
 
 
 class RetainReplacedPayloads(InternalCommand, frozen=True, tag=213):
-    """A search of the history that `began` then has found others that need these payloads."""
+    """Retains replaced payloads that the history scan started at `began` found to be still in use."""
 
     feature_level = 8
     tenant: str
@@ -172,7 +180,10 @@ class RetainReplacedPayloads(InternalCommand, frozen=True, tag=213):
 
 
 class DropReplacedPayloads(InternalCommand, frozen=True, tag=214):
-    """It has found nobody who needs these. The answer: how many stay for what is live, or has ended since."""
+    """Deletes replaced payloads to which the history scan found no reference.
+
+    Returns how many of them remain because of executions that are live, or that ended after the scan started.
+    """
 
     feature_level = 8
     tenant: str

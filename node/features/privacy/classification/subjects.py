@@ -1,4 +1,4 @@
-"""Whom an older execution is about, and the items of its loops: computed again from what its record has."""
+"""Recomputes the data subjects of a past execution and of its loop items from its record."""
 
 from __future__ import annotations
 
@@ -23,12 +23,15 @@ from node.values.data_subjects import SubjectInvalid, evaluate_subjects, merge_d
 from node.values.references import text_of_element
 
 reencrypted_items_max: Final = 100_000
-"""Of the loops of one execution: their rows come with one command."""
-_WORK_MAX: Final = 10_000_000  # `Scope.work_left` for the lists of all its loops
+"""The maximum number of loop items in one execution, because their key rows travel in one command."""
+_WORK_MAX: Final = 10_000_000  # `ExpressionScope.work_left` for the item lists of all loops
 
 
 class RecomputedSubjects:
-    """Of one execution, once `compute` has run. `is_whole` False: some could not be computed."""
+    """The data subjects of one execution, available after `compute` has run.
+
+    `is_complete` is False if some could not be computed.
+    """
 
     def __init__(
         self, x: Execution, recipe: ReencryptionRecipe, reencryptor: ValueReencryptor, row: bytes
@@ -45,18 +48,18 @@ class RecomputedSubjects:
             for entry in x.journal
             if entry.kind == EntryKind.LOOP and entry.segment >= 0
         }
-        self._loops: set[int] = set()  # those with subjects, and those around them
+        self._loops: set[int] = set()  # loops with subjects, and the loops that enclose them
         for at in [at for at, loop in recipe.loops.items() if loop.subjects]:
             while at >= 0:
                 self._loops.add(at)
                 at = recipe.steps[at].loop
         self.own = b""
         self.items: dict[tuple[int, tuple[int, ...]], LoopItemKeyRow] = {}
-        """By loop and path, the outer ones first."""
+        """The key rows of items by loop and path, outer loops first."""
         self.is_complete = True
 
     async def compute(self) -> None:
-        """Raises what reading payloads does."""
+        """Compute the data subjects. Raises any error from reading payloads."""
         marks = self._recipe.marks
         loops = [loop for at, loop in self._recipe.loops.items() if at in self._loops]
         for key, value in inputs_of(self._x):
@@ -79,7 +82,7 @@ class RecomputedSubjects:
         self._inputs, self._results = {}, {}
 
     def enclosing_item(self, step: int, path: tuple[int, ...]) -> LoopItemKeyRow | None:
-        """The innermost item with a row that a step has run in."""
+        """Return the innermost loop item that encloses a step and has a key row."""
         while (step := self._recipe.steps[step].loop) >= 0:
             if (step, path) in self.items:
                 return self.items[step, path]
@@ -133,7 +136,7 @@ class RecomputedSubjects:
         return next((each for each in lists if isinstance(each, list)), None)
 
     def _digests(self, expressions: Iterable[str], names: Mapping[str, Value]) -> bytes:
-        """Of those that can be computed."""
+        """Return the digests of the subjects that can be computed. Any failure clears `is_complete`."""
         known: list[str] = []
         digests = b""
         for text in expressions:

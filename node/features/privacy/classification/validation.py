@@ -1,4 +1,4 @@
-"""Whether marks fit their tenant and their workflow. Pure."""
+"""Validates a classification against its tenant and its workflow. No I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.values.classified_inputs import classes_in
 
 
 def check_classes(known: DataClasses, tenant: str, marks: WorkflowClassification, plan: Plan | None) -> None:
-    """Raises RequestInvalid for a class that the tenant has not, and for too many together with the plan's own."""
+    """Raise RequestInvalid for an unknown data class, or for too many classes including the plan's own."""
     for field, given in (("inputs", marks.inputs), ("steps", marks.steps)):
         for place, classes in given.items():
             for name in classes:
@@ -30,7 +30,7 @@ def check_classes(known: DataClasses, tenant: str, marks: WorkflowClassification
 
 
 def check_names(marks: WorkflowClassification, plan: Plan) -> None:
-    """Raises RequestInvalid for a step that the plan has not, and for an input other than those that it declares."""
+    """Raise RequestInvalid for an unknown step, or for an undeclared input if the plan declares inputs."""
     if problems := _unknown_names(marks, plan):
         raise _invalid(problems)
 
@@ -38,7 +38,10 @@ def check_names(marks: WorkflowClassification, plan: Plan) -> None:
 def classification_warnings(
     workflow: str, stored: WorkflowClassification, analysis: DataFlowAnalysis | None
 ) -> list[str]:
-    """What the marks do not do. `followed` None: no such workflow is registered."""
+    """Return warnings about what the classification does not cover.
+
+    `analysis` is None if the workflow is not registered.
+    """
     if analysis is None:
         return [
             f"no workflow {workflow} is registered: the marks count for files that are sent with this workflow_id"
@@ -71,7 +74,7 @@ def _unknown_names(marks: WorkflowClassification, plan: Plan) -> list[Problem]:
 
 
 def _typo_warnings(marks: WorkflowClassification, analysis: DataFlowAnalysis) -> list[str]:
-    """Where no inputs are declared any name may be one, also one that no step reads."""
+    """Warn about likely typos in input names. Without declared inputs, any name is valid, even an unread one."""
     if analysis.plan.definition.inputs:
         return []
     read = {name for flow in analysis.spread.flows for name in flow.reads.inputs or ()}

@@ -1,4 +1,4 @@
-"""One value or text of an older execution: opened, however it is kept, and sealed under the execution's row."""
+"""Re-encrypts a value or text of a past execution under its key row, however it was stored before."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ _NIL: Final = b"\xc0"
 
 
 class PayloadRewriter:
-    """The payloads of a tenant."""
+    """Reads and rewrites the payloads of one tenant."""
 
     def __init__(self, payloads: PayloadService, tenant: str, *, is_dry: bool) -> None:
         self._payloads = payloads
@@ -55,7 +55,7 @@ class PayloadRewriter:
         self._is_dry = is_dry
 
     async def read(self, reference: PayloadReference) -> bytes | None:
-        """None: its time is over."""
+        """Return the value of a payload, or None if it has expired."""
         try:
             return from_store(
                 b"".join([chunk async for chunk in self._payloads.read(reference.hash, self._tenant)])
@@ -66,7 +66,7 @@ class PayloadRewriter:
     async def rewrite(
         self, reference: PayloadReference, transform: Callable[[bytes], bytes]
     ) -> PayloadReference:
-        """What stands for its value after `by`; in a dry run that is stored nowhere."""
+        """Transform the value of a payload, and return a reference to the result. A dry run stores nothing."""
         value = await self.read(reference)
         if value is None or (new := await asyncio.to_thread(transform, value)) == value:
             return reference
@@ -76,7 +76,11 @@ class PayloadRewriter:
 
 
 class ValueReencryptor:
-    """For one execution. What has the wanted classes already, or is erased, stays byte for byte; nothing loses one."""
+    """Re-encrypts the values of one execution.
+
+    A value that already has the required data classes, or is erased, stays byte for byte the same. No value loses a
+    data class.
+    """
 
     def __init__(
         self, keys: ClassKeys, row: bytes, tenant_encryptor: TenantEncryptor | None, payloads: PayloadRewriter
@@ -89,14 +93,14 @@ class ValueReencryptor:
         self.has_erased = False
 
     async def read_plaintext(self, value: bytes) -> Value:
-        """With null for what is gone."""
+        """Decrypt and decode a value. Erased or expired data becomes null."""
         try:
             return codec.decode(self._decrypt(await self._resolve_references(value), set()))
         except DataErased:
             return None
 
     async def has_classes(self, value: bytes, required: DataClasses) -> bool:
-        """Is it sealed with these, or gone?"""
+        """Return whether a value is encrypted with all `required` data classes, or has expired."""
         if not required:
             return True
         filled = await self._resolve_references(value)
@@ -105,7 +109,7 @@ class ValueReencryptor:
         )
 
     async def reencrypt_value(self, value: bytes, required: DataClasses) -> bytes:
-        """An encoded one; payloads in it are stored anew."""
+        """Re-encrypt an encoded value. The payloads that it refers to are stored again."""
         if not required or not value:
             return value
         if REFERENCE_MARKER in value:
@@ -164,7 +168,10 @@ class ValueReencryptor:
         return replace_encrypted(value, wrap_encrypted_body, lambda text: self.reencrypt_text(text, required))
 
     def _encryptor(self, required: DataClasses, old_scopes: set[KeyScope]) -> ClassEncryptor:
-        """Where the row has lost one of the classes, under a key that nobody keeps: the value goes as well."""
+        """Return an encryptor for the required data classes plus the previous ones.
+
+        If one of them was erased from the key row, a throwaway key is used, which erases this value too.
+        """
         classes = merge_classes(required, *[key_scope.classes for key_scope in old_scopes])
         self.used_classes.update(classes)
         key_scope = KeyScope(self._row, classes)

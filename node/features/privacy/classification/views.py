@@ -1,4 +1,4 @@
-"""The way of classes as the API tells it. The structs are its JSON, too."""
+"""API views of a workflow's data flow. The structs also define the JSON."""
 
 from __future__ import annotations
 
@@ -25,7 +25,11 @@ _LITERAL_STEP_TYPES: Final = frozenset(
 
 
 class DataFlowStepView(Struct, frozen=True):
-    """`classes`: of its result; `seen`: of all that it gets to see; `brings`: what comes in with it."""
+    """The data classes of one step.
+
+    `classes` are those of its result, `seen` those of everything it reads, and `brings` those that the step itself
+    adds.
+    """
 
     id: str
     type: str
@@ -37,7 +41,7 @@ class DataFlowStepView(Struct, frozen=True):
 
 
 class DataFlowExitView(Struct, frozen=True):
-    """See workflow.classes.way.Exit."""
+    """A place where classified data leaves the workflow. See node/language/classification/propagation.py."""
 
     step: str
     kind: str
@@ -46,7 +50,7 @@ class DataFlowExitView(Struct, frozen=True):
 
 
 class DataFlowView(Struct, frozen=True):
-    """Of one workflow. `classes` and `hosts` count its sub-workflows in."""
+    """The data flow of one workflow. `classes` and `hosts` include its sub-workflows."""
 
     workflow: str
     version: int
@@ -57,19 +61,19 @@ class DataFlowView(Struct, frozen=True):
     state: DataClasses
     exits: list[DataFlowExitView]
     hosts: dict[str, DataClasses]
-    sub_workflows: dict[str, DataFlowView | None]  # by step; None: not followed
+    sub_workflows: dict[str, DataFlowView | None]  # by step; None if not analyzed
     warnings: list[str]
 
 
 class DataFlowViewBuilder:
-    """Makes one answer. `sees`: which workflows are there for whoever asks."""
+    """Builds the view for one response. `is_visible` returns whether the caller may see a workflow."""
 
     def __init__(self, is_visible: Callable[[str], bool]) -> None:
         self._is_visible = is_visible
         self._left = analyzed_workflows_max
 
     def view(self, workflow: str, version: int, analysis: DataFlowAnalysis) -> DataFlowView:
-        """With its sub-workflows."""
+        """Return the view of a workflow and its sub-workflows."""
         data_flow, spread = analysis.data_flow, analysis.spread
         children: dict[str, DataFlowView | None] = dict.fromkeys(analysis.child_inputs)
         inner: list[DataFlowView] = []
@@ -115,7 +119,7 @@ class DataFlowViewBuilder:
 
 
 def literal_value_warnings(analysis: DataFlowAnalysis) -> list[str]:
-    """Says where a marked value stands in the definition, which nothing seals."""
+    """Return a warning for each classified value that is written in the definition, which is never encrypted."""
     plan, inputs = analysis.plan, analysis.data_flow.inputs
     places = [
         f"the default of input {name}"

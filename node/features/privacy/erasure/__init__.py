@@ -1,5 +1,5 @@
-"""How long marked data is kept: classes and their times, holds, erasures and their receipts.
+"""Retention and erasure of personal data: data classes, legal holds, erasures and their receipts.
 
-Read rows.py first, then state.py, where all is decided. The leader only looks for what to propose (erasing.py,
-retention.py, held_payloads.py), so the next one goes on wherever it stopped.
+Read `rows.py` first, then `state.py`, whose commands make all decisions. The leader only looks for commands to propose
+(`driver.py`, `retention.py`, `legal_hold_payloads.py`), so a new leader continues wherever the previous one stopped.
 """

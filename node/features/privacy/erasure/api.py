@@ -1,4 +1,4 @@
-"""/v1/data/classes, /v1/data/holds, /v1/data/erasures and /v1/data:scrub."""
+"""Routes for /v1/data/classes, /v1/data/holds, /v1/data/erasures and /v1/data:scrub."""
 
 from __future__ import annotations
 
@@ -47,12 +47,15 @@ _HOLD_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 _ERASURE_ID: Final = re.compile(r"er-([1-9][0-9]{0,14})")
 _DELETIONS: Final = (400, 404, 409, 429, 503, 507)
 
-# ---- classes --------------------------------------------------------------------------------------------------
+# ---- data classes ------------------------------------------------------------------------------------------
 
 
 class ClassBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/data/classes/{name}`: all of the class. `keep_s`: after the end of an execution; null: as long as the
-    history. `dry_run`: change nothing, and say how much would go at once."""
+    """The complete settings of a data class, for `PUT /v1/data/classes/{name}`.
+
+    `keep_s` is the retention period after an execution ends; null means as long as the history. `dry_run` changes
+    nothing, and reports how much data would expire immediately.
+    """
 
     keep_s: Annotated[float, Meta(ge=1, le=keep_s_max)] | None = None
     needs_reason: bool = False
@@ -69,7 +72,7 @@ class ClassBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource="Some",
 )
 async def list_classes(call: Call) -> AnyReply:
-    """The tenant's classes of data, and which of them the caller may see."""
+    """List the tenant's data classes, and whether the caller may read the values of each."""
     call.query()
     return Reply(as_json(await call.call_leader(q.ListDataClasses(call.caller.tenant))))
 
@@ -93,7 +96,7 @@ async def _class_before(call: Call) -> object:
     before=_class_before,
 )
 async def put_class(call: Call) -> AnyReply:
-    """Make a class, or change it; what is older than its new time goes for good."""
+    """Create or update a data class. Data older than the new retention period is erased permanently."""
     await authorize_assuming_approval(call)
     call.query()
     fields, name = await call.read(ClassBody), call.parameters["name"]
@@ -127,18 +130,20 @@ async def _count_expiring(call: Call, name: str, keep_s: float | None) -> dict[s
     before=_class_before,
 )
 async def delete_class(call: Call) -> AnyReply:
-    """Delete a class that no registered workflow uses."""
+    """Delete a data class that no registered workflow uses."""
     call.query()
     await call.call_leader(q.DeleteDataClassMutation(call.caller.tenant, call.parameters["name"][:200]))
     return Reply(b"", status=204, content_type="")
 
 
-# ---- holds ----------------------------------------------------------------------------------------------------
+# ---- legal holds -------------------------------------------------------------------------------------------
 
 
 class HoldBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """`PUT /v1/data/holds/{name}`: for one of `subject`, `workflow` and `execution`. Neither `why` nor the name may
-    contain the subject."""
+    """A legal hold, for `PUT /v1/data/holds/{name}`.
+
+    Set exactly one of `subject`, `workflow` and `execution`. Neither `why` nor the name may contain the subject.
+    """
 
     why: ReasonText
     subject: str | None = None
@@ -156,7 +161,7 @@ class HoldBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=Tr
     is_dry_run=True,
 )
 async def list_holds(call: Call) -> AnyReply:
-    """The tenant's holds, in the order of their names."""
+    """List the tenant's legal holds, sorted by name."""
     parameters = call.query()
     page = await call.call_leader(
         q.ListLegalHolds(call.caller.tenant, parameters.integer("limit", 100), parameters.get("cursor", ""))
@@ -175,7 +180,7 @@ async def list_holds(call: Call) -> AnyReply:
     row="data_holds name",
 )
 async def put_hold(call: Call) -> AnyReply:
-    """Keep the data of a person, a workflow or an execution from erasure, retention and purge."""
+    """Place a legal hold that protects the data of a person, workflow or execution from erasure, expiry and purge."""
     await authorize_assuming_approval(call)
     call.query()
     fields, name = await call.read(HoldBody), call.parameters["name"]
@@ -189,7 +194,7 @@ async def put_hold(call: Call) -> AnyReply:
         raise invalid_value("name", "has up to 100 letters, digits and ._-, such as case-17")
     _check_reason(fields.why)
     await require_approval(call, fields, subject)
-    with acting_as(replace(call.caller, asks="")):  # `data:manage` is for all workflows of the tenant
+    with acting_as(replace(call.caller, asks="")):  # `data:manage` covers all workflows of the tenant
         execution = await resolve_execution_id(call.call_leader, fields.execution or "")
         mutation = q.PutLegalHoldMutation(
             call.caller.tenant, name, fields.why, subject, fields.workflow or "", execution
@@ -206,7 +211,7 @@ async def put_hold(call: Call) -> AnyReply:
     row="data_holds name",
 )
 async def release_hold(call: Call) -> AnyReply:
-    """End a hold; what only it has kept goes for good."""
+    """Release a legal hold. Data that was retained only because of it is erased permanently."""
     call.query()
     await call.call_leader(q.ReleaseLegalHoldMutation(call.caller.tenant, call.parameters["name"][:200]))
     return Reply(b"", status=204, content_type="")
@@ -216,8 +221,11 @@ async def release_hold(call: Call) -> AnyReply:
 
 
 class ErasureBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """`POST /v1/data/erasures`. `why` is kept, and must not contain the subject. `now`: terminate live executions, and
-    scrub the disks at once. `shared`: also erase what is about other people too. `dry_run`: only say what would go."""
+    """A request to erase a person's data, for `POST /v1/data/erasures`.
+
+    `why` is stored, and must not contain the subject. `now` terminates live executions and scrubs the disks
+    immediately. `shared` also erases data that is about other people too. `dry_run` only reports what would be erased.
+    """
 
     subject: str
     why: ReasonText = ""
@@ -236,7 +244,7 @@ class ErasureBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     resource=CHECKED_ON_LOOKUP,
 )
 async def erase_subject(call: Call) -> AnyReply:
-    """Erase all marked data of a person, for good; it goes on after the answer."""
+    """Permanently erase all classified data of a person. The erasure continues in the background."""
     await authorize_assuming_approval(call)
     call.query()
     fields, tenant = await call.read(ErasureBody), call.caller.tenant
@@ -262,7 +270,11 @@ async def erase_subject(call: Call) -> AnyReply:
 
 
 def _deduplication_key(call: Call, fields: ErasureBody, subject: bytes) -> str:
-    """Of the subject it has two bytes: enough to notice a key that is used twice, too few to tell who was erased."""
+    """Return the key that identifies retries of this request, or "" without an idempotency key.
+
+    It covers only two bytes of the subject's digest: enough to detect a reused key, but too few to reveal who was
+    erased.
+    """
     key = idempotency_key_of(call, None)
     parts = key, fields.why, fields.now, fields.shared, subject[-2:]
     return "" if key is None else sha256(repr(parts).encode()).hexdigest()[:32]
@@ -282,7 +294,7 @@ def _deduplication_key(call: Call, fields: ErasureBody, subject: bytes) -> str:
     is_dry_run=True,
 )
 async def list_erasures(call: Call) -> AnyReply:
-    """The tenant's erasures, newest first, each with what it waits for."""
+    """List the tenant's erasures, newest first, with what each is waiting for."""
     parameters = call.query()
     limit, below = parameters.integer("limit", 100), parameters.integer("cursor", 0)
     page = await call.call_leader(q.ListErasures(call.caller.tenant, limit, below, parameters.flag("open")))
@@ -298,7 +310,7 @@ async def list_erasures(call: Call) -> AnyReply:
     is_dry_run=True,
 )
 async def get_erasure(call: Call) -> AnyReply:
-    """One of them, with its signed receipt once it is done."""
+    """Get an erasure, including its signed receipt once it is done."""
     return Reply(as_json(await call.call_leader(q.GetErasure(call.caller.tenant, _erasure_number(call)))))
 
 
@@ -311,7 +323,7 @@ async def get_erasure(call: Call) -> AnyReply:
     row="erasures id",
 )
 async def withdraw_erasure(call: Call) -> AnyReply:
-    """Take back one that has erased nothing yet."""
+    """Withdraw an erasure that has not erased anything yet."""
     return Reply(
         as_json(await call.call_leader(q.WithdrawErasureMutation(call.caller.tenant, _erasure_number(call))))
     )
@@ -339,7 +351,7 @@ def _check_reason(why: str) -> None:
     "POST /v1/data:scrub", "scrubDisks", Permission.DATA, {200: "Scrub"}, problems=(400, 409, 429, 503, 507)
 )
 async def scrub_disks(call: Call) -> AnyReply:
-    """Have every voter take what was erased or replaced off its disk; it goes on after the answer."""
+    """Start a scrub, in which every voter removes erased or replaced data from its disk in the background."""
     call.query()
     return Reply(as_json(await call.call_leader(q.StartScrubMutation())))
 
@@ -348,6 +360,6 @@ async def scrub_disks(call: Call) -> AnyReply:
     "GET /v1/data:scrub", "getScrub", Permission.DATA, {200: "Scrub"}, problems=(400, 503), is_dry_run=True
 )
 async def get_scrub(call: Call) -> AnyReply:
-    """The last scrub, and whom it waits for."""
+    """Get the latest scrub, and the nodes that it is waiting for."""
     call.query()
     return Reply(as_json(await call.call_leader(q.GetScrub())))

@@ -1,5 +1,8 @@
-"""What every node with a replica does for erasures: it scrubs its disk when a scrub has begun, and keeps held
-executions in its history. While it leads, it also drives erasures and retention."""
+"""Background work for erasures, on every node that has a replica.
+
+The node scrubs its disk when a scrub starts, and retains executions under legal hold in its history. The leader also
+drives erasures and retention.
+"""
 
 from __future__ import annotations
 
@@ -34,29 +37,25 @@ HAS_KEYS: Final = "erasure.has_keys"
 _CALL_TIMEOUT_S: Final = 2.0
 _RETRY_S: Final = 3.0
 _SCRUB_RETRY_S_MAX: Final = 60.0
-"""A try that fails late has written a store anew, and flushes have waited for it."""
+"""The longest backoff between scrub attempts. One that fails late has rewritten a store and delayed flushes."""
 
 
 class ErasureService(BackgroundService):
-    """Owner of the chores. Each kind runs once at a time, and none waits for another."""
+    """Schedules the erasure jobs. At most one job of each kind runs at a time, independently of the others."""
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
         return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
         self._running: set[str] = set()
         self._leader_jobs: tuple[ErasureDriver, RetentionSweeper] | None = None
-        self._scrubbed = 0  # the last scrub that this process has done
-        self._failed = 0, 0.0, 0.0  # a scrub, the pause after its last try, and when that ends
+        self._scrubbed = 0  # the number of the last scrub that this process completed
+        self._failed = 0, 0.0, 0.0  # the failed scrub's number, the backoff, and when it ends
         self._expired_total = 0
-        self._exemptions: tuple[LegalHolds | None, int, RetentionExemptions] = (
-            None,
-            0,
-            NO_EXEMPTIONS,
-        )  # of which holds, at which revision
+        # cached by table of legal holds and its revision
+        self._exemptions: tuple[LegalHolds | None, int, RetentionExemptions] = None, 0, NO_EXEMPTIONS
         if node.coordinator is not None:
             node.coordinator.stores.exemptions = self._retention_exemptions
             node.calls.serve(HAS_KEYS, self._on_has_keys)
@@ -67,7 +66,7 @@ class ErasureService(BackgroundService):
         return self._node.coordinator
 
     async def run(self) -> None:
-        """See Part."""
+        """Start the jobs that are due, on every beat."""
         if self._node.coordinator is None:
             await super().run()
         async with asyncio.TaskGroup() as jobs:
@@ -79,7 +78,7 @@ class ErasureService(BackgroundService):
                         jobs.create_task(self._run_job(name, job), name=f"erasure.{name}")
 
     def figures(self) -> Mapping[str, Any]:
-        """See Part."""
+        """Return the values of the erasure metrics."""
         if self._node.coordinator is None:
             return {}
         state, now = self._coordinator.state, self._coordinator.cluster_clock.now()
@@ -181,9 +180,12 @@ class ErasureService(BackgroundService):
                     await record_hold_payloads(self._coordinator, key, hold)
 
     async def _confirm_keyless_standbys(self) -> None:
-        """A member that could vote gets the log only once it is needed, so it hears of no scrub. It is asked after the
-        voters have confirmed: whatever it gets from them later is clean. A learner is not asked: it may be
-        in the midst of a snapshot from before, and hears of the scrub itself."""
+        """Confirm the scrub on behalf of standby voters that have no keys.
+
+        A standby receives the log only once it is needed, so it never learns of a scrub. It is checked after the voters
+        have confirmed, so anything that it later gets from them is clean. Learners are skipped: they may be receiving
+        an older snapshot, and they learn of the scrub from the log.
+        """
         state = self._coordinator.state
         scrub, members = SCRUBS.of(state).last, state.membership.members
         number = min(map(scrub.last_confirmed_by, self._node.voters()), default=0)

@@ -1,4 +1,4 @@
-"""The leader's work on erasures: it proposes the next step of each. All that it remembers is when to look again."""
+"""Proposes the next step of each erasure, on the leader. It remembers only when to check again."""
 
 from __future__ import annotations
 
@@ -32,31 +32,34 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _ROWS_PER_S: Final = 500.0
-"""That are looked at for erasures that only wait: about 1 % of a core."""
+"""The rate at which rows are rechecked for erasures that are only waiting. It uses about 1 % of a core."""
 _LATE_START_WINDOW_S: Final = 3600.0
-"""What starts within so long after the wait has ended is terminated too, or a busy subject would never be erased."""
+"""Executions that start within this time after the deadline are terminated too.
+
+Otherwise, the erasure of a data subject with frequent new executions would never finish.
+"""
 _HOLDS_NAMED_MAX: Final = 10
 
 
 class _LastCheck(NamedTuple):
-    """The last one at an erasure that waits."""
+    """The most recent check of a waiting erasure."""
 
-    conditions: tuple[object, ...]  # when this changes, the next one is at once
+    conditions: tuple[object, ...]  # a change triggers the next check immediately
     applied_index: int
     at: float
     rows: int
 
 
 class ErasureDriver:
-    """For one time in office."""
+    """Advances all unfinished erasures during one leadership term."""
 
     def __init__(self, leader: Coordinator) -> None:
         self._leader = leader
         self._last_checks: dict[ErasureKey, _LastCheck] = {}
-        self._replica_nodes: tuple[str, ...] = ()  # that all erasures know of
+        self._replica_nodes: tuple[str, ...] = ()  # those already recorded in all erasures
 
     async def step(self) -> None:
-        """All that can be done now. Raises what proposing does."""
+        """Do all work that is possible now. Raises any error from proposing a command."""
         leader = self._leader
         if (nodes := replica_nodes(leader.state)) != self._replica_nodes:
             erasures = ERASURES.of(leader.state)
@@ -67,9 +70,8 @@ class ErasureDriver:
         for key in list(ERASURES.of(leader.state).unfinished):
             erasure = ERASURES.of(leader.state).get(key)
             if erasure is not None and erasure.subject and self._is_due(key, erasure, pause_s):
-                with suppress(
-                    Conflict, NotFound
-                ):  # it was withdrawn, or more has come: the next look sees it
+                # withdrawn, or new rows appeared: the next check handles it
+                with suppress(Conflict, NotFound):
                     await (self._erase if erasure.status == OPEN else self._unblock_rows)(key, erasure)
                 await asyncio.sleep(0)
         if 0.0 < SCRUBS.of(leader.state).last.due <= leader.cluster_clock.now():
@@ -124,7 +126,7 @@ class ErasureDriver:
         self._last_checks[key] = _LastCheck(conditions, index, now, survey.found.rows - len(survey.erasable))
 
     async def _unblock_rows(self, key: ErasureKey, erasure: Erasure) -> None:
-        """But for what another erasure has barred too."""
+        """Make the rows of a withdrawn erasure readable again, unless another open erasure blocks them too."""
         self._last_checks.pop(key, None)
         barred = set((await survey_subject(self._leader, erasure.subject, takes_shared=True)).barred)
         for (tenant, _), other in list(ERASURES.of(self._leader.state).items()):
@@ -140,7 +142,11 @@ class ErasureDriver:
             start += await self._leader.propose(c.EraseKeyRows(*key, batch), size=24 * len(batch))
 
     def _deadline(self, erasure: Erasure, x: Execution) -> float:
-        """One that starts long after the request, which a hold has kept open, has a wait of its own."""
+        """Return when the erasure terminates a live execution.
+
+        A legal hold can keep an erasure open. An execution that starts long after the request gets its own grace
+        period.
+        """
         wait_s = self._leader.state.limits.data.live_wait_s
         ends = [
             end

@@ -1,5 +1,7 @@
-"""An execution's row and those of its items change in separate steps: a loop has up to a million, and one `apply` some
-milliseconds. Part of `apply`."""
+"""Helpers for `apply` that change the key rows of loop items separately from that of their execution.
+
+A loop can have a million items, but one `apply` may take only a few milliseconds.
+"""
 
 from __future__ import annotations
 
@@ -15,26 +17,29 @@ from node.values.classified_format import ROW_BYTES
 from node.values.data_subjects import DIGEST_BYTES
 
 ROWS_PER_BATCH: Final = 200
-"""In one turn of the loop, and in one command: some milliseconds."""
+"""The rows handled in one command or one event loop iteration, which takes a few milliseconds."""
 ITEM_LOOKUP_COST: Final = 10
-"""A look that finds items counts as so many rows."""
+"""The cost of a lookup that finds items, measured in rows."""
 
 
 def may_have_items(id: bytes, row: KeyRow) -> bool:
-    """Without a look at them."""
+    """Return whether a key row may have item rows, without looking them up."""
     return len(id) == ROW_BYTES and bool(row.inner)
 
 
 def item_rows_of(keys: KeyRows, id: bytes, *, after: bytes = b"", limit: int) -> list[tuple[bytes, KeyRow]]:
-    """Some rows of an execution's items, in order."""
+    """Return one page of an execution's item rows, in order."""
     last = id + LAST[ROW_BYTES:]
     if keys.reader is not None and not keys._unflushed("items", id) and not keys.reader.rows(id, last, 1):
-        return []  # most parents have none, and `page` goes through all that is not flushed
+        return []  # most parents have no items, and `page` scans all unflushed rows
     return keys.page(after or id, up_to=last, limit=limit)
 
 
 def give_own_keys(keys: KeyRows, id: bytes, *, after: bytes, limit: int) -> list[bytes]:
-    """To some items of an execution, so that they open without it. The ids that it has come to."""
+    """Give one page of items their own key parts, so that they no longer need the execution's keys.
+
+    Returns the ids of the rows in the page.
+    """
     owner, items = keys.get(id), item_rows_of(keys, id, after=after, limit=limit)
     assert owner is not None, "it has items"
     for each, item in items:
@@ -46,7 +51,7 @@ def give_own_keys(keys: KeyRows, id: bytes, *, after: bytes, limit: int) -> list
 
 @contextmanager
 def without_items(keys: KeyRows, id: bytes) -> Iterator[None]:
-    """Within it `erase`, `expire` and `forget` of this row do not go through its items."""
+    """Make `erase`, `expire` and `forget` of this key row skip its items, for the duration of the block."""
     row = keys.get(id)
     if row is None or not row.inner:
         yield

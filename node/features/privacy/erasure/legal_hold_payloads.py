@@ -1,5 +1,8 @@
-"""The big values of executions that had ended when a hold was made. Only their records name them, so the leader reads
-these once; until it has, no payload of the tenant is deleted (`Holds.keeps_payload`)."""
+"""Finds the payloads of executions that had already ended when a legal hold was placed.
+
+Only their records refer to these payloads, so the leader reads the records once. Until it has finished, no payload of
+the tenant is deleted (`LegalHolds.may_retain_payload`).
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,10 @@ _HASHES_PER_COMMAND: Final = 1000
 
 
 async def record_hold_payloads(leader: Coordinator, key: HoldKey, hold: LegalHold) -> None:
-    """Raises NotFound when the hold ends meanwhile, and what proposing does."""
+    """Add the payloads of the covered executions to a legal hold.
+
+    Raises NotFound if the hold is released meanwhile, and any error from proposing a command.
+    """
     found: list[bytes] = []
 
     async def propose_batch(*, is_last: bool) -> None:
@@ -33,7 +39,7 @@ async def record_hold_payloads(leader: Coordinator, key: HoldKey, hold: LegalHol
 
     if key[0] in leader.state.payloads.bytes_of:
         async for id in _executions(leader, key[0], hold):
-            with suppress(NotFound):  # its history was over before
+            with suppress(NotFound):  # its history has already expired
                 x = await leader.execution(id)
                 found += x.payloads or () if x.tenant == key[0] else ()
             while len(found) > _HASHES_PER_COMMAND:
@@ -50,7 +56,8 @@ async def _executions(leader: Coordinator, tenant: str, hold: LegalHold) -> Asyn
         return
     cursor: str | None = None
     while True:
-        with acting_as(Caller(NODE_SUBJECT, tenant, "", "")):  # else it is the workflow of the default tenant
+        # otherwise this lists the default tenant's workflow
+        with acting_as(Caller(NODE_SUBJECT, tenant, "", "")):
             page = await leader.list(workflow=hold.workflow, limit=500, cursor=cursor)
         for item in page.items:
             yield item.id

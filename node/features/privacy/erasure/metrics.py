@@ -1,4 +1,4 @@
-"""Of erasures, holds and retention; `background.py` counts it."""
+"""Metrics for erasures, legal holds and retention. `background.py` provides the values."""
 
 from __future__ import annotations
 

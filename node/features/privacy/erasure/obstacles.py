@@ -1,7 +1,7 @@
-"""What keeps a row of keys from going. Pure: the leader asks before it proposes, and `apply` asks again.
+"""Finds the obstacles to erasing a key row. The leader checks before it proposes, and `apply` checks again.
 
-A row goes only with or after all that it feeds, since these are found by its subjects. So whatever is in their way is
-in its way too.
+A row *feeds* the rows that its data flowed into. These are found through its data subjects, so it can be erased only
+together with them or after them. Their obstacles are therefore its obstacles too. Nothing here changes the state.
 """
 
 from __future__ import annotations
@@ -14,27 +14,30 @@ from node.coordinator.state.state import State
 from node.values.classified_format import ROW_BYTES
 
 _FAN_OUT_THRESHOLD: Final = 16
-"""A row that feeds more is read once for all that feed it: each sub-workflow of a loop may reach all the others."""
+"""The obstacles of a row that feeds more rows than this are cached.
+
+Each sub-workflow of a loop may reach all the others, so the same rows would be read many times.
+"""
 
 
 class ErasureObstacles(NamedTuple):
-    """Of a row and all that it feeds, which are `rows` and those of `beyond`."""
+    """The obstacles of a key row and of all rows that it feeds, which are in `rows` and `beyond`."""
 
     rows: dict[bytes, KeyRow]
-    beyond: dict[bytes, ErasureObstacles]  # of rows that feed many
+    beyond: dict[bytes, ErasureObstacles]  # cached results for rows with a high fan-out
     holds: set[str]
     used: list[bytes]  # those of `rows` that live executions need
     is_used: bool
     is_shared: bool
-    ended: int | None  # the last of them; None: one still has users
+    ended: int | None  # the latest end time, or None if a row is still in use
 
     def allows_erasure(self, *, takes_shared: bool) -> bool:
-        """May an erasure take them all?"""
+        """Return whether an erasure may erase all of the rows."""
         return not self.holds and not self.is_used and (takes_shared or not self.is_shared)
 
 
 class ObstacleFinder:
-    """At one state, for one command or one survey: it remembers what rows reach that feed many."""
+    """Finds obstacles for one command or one survey, caching those of rows with a high fan-out."""
 
     def __init__(self, state: State) -> None:
         self.state = state
@@ -42,7 +45,7 @@ class ObstacleFinder:
         self._last_retention_start: tuple[bytes, int | None] = b"", None
 
     def obstacles_of(self, id: bytes) -> ErasureObstacles:
-        """Reads each of these rows."""
+        """Return the obstacles of a key row. This reads every row that it feeds."""
         keys, pending = self.state.key_rows, [id]
         rows: dict[bytes, KeyRow] = {}
         beyond: dict[bytes, ErasureObstacles] = {}
@@ -60,8 +63,10 @@ class ObstacleFinder:
         return self._combine(rows, beyond)
 
     def retention_start(self, id: bytes) -> int | None:
-        """From when the times of its classes count: the last end of all that its execution feeds. None: not yet, or
-        it is held."""
+        """Return when a row's retention periods start: at the latest end of all that its execution feeds.
+
+        Returns None if any of that is still in use or under legal hold.
+        """
         id = id[:ROW_BYTES]
         if self._last_retention_start[0] != id:
             found = self.obstacles_of(id)
@@ -86,7 +91,7 @@ class ObstacleFinder:
 
 
 def retention_s_of(state: State, tenant: str, name: str, history_keep_s: float) -> float:
-    """How long a class is kept after the end."""
+    """Return how long a data class is retained after an execution ends."""
     found = state.classes.get((tenant, name))
     return history_keep_s if found is None or found.keep_s is None else found.keep_s
 
@@ -94,7 +99,7 @@ def retention_s_of(state: State, tenant: str, name: str, history_keep_s: float) 
 def expired_classes(
     state: State, tenant: str, names: Iterable[str], *, age_s: float, history_keep_s: float
 ) -> list[str]:
-    """Those that have had their time, so long after the end."""
+    """Return the data classes whose retention period is over `age_s` seconds after the end."""
     return [name for name in names if retention_s_of(state, tenant, name, history_keep_s) <= age_s]
 
 

@@ -1,4 +1,4 @@
-"""What the routes of api.py answer."""
+"""OpenAPI schemas for the responses of the routes in `api.py`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""What is asked about classes, holds, erasures and scrubs. A subject is a digest here."""
+"""Leader queries and mutations for data classes, legal holds, erasures and scrubs.
+
+A data subject is always a digest here.
+"""
 
 from __future__ import annotations
 
@@ -42,25 +45,25 @@ _TRIES_MAX: Final = 20
 
 
 class ErasureViewPage(Struct, frozen=True, array_like=True):
-    """`cursor` continues after the last one, None at the end."""
+    """A page of legal holds or erasures. `cursor` continues after the last item, and is None at the end."""
 
     items: list[ViewObject]
     cursor: str | None
 
 
 class ExpiringCounts(Struct, frozen=True, array_like=True):
-    """`after`: where counting goes on; b"": it is at the end."""
+    """A partial result of `CountExpiring`. `after` is where counting continues, or b"" at the end."""
 
     executions: int
     values: int
     after: Plain
 
 
-# ---- classes --------------------------------------------------------------------------------------------------
+# ---- data classes ------------------------------------------------------------------------------------------
 
 
 class ListDataClasses(Query[ViewObject], frozen=True, tag=1):
-    """By name, each with whether the caller may see it."""
+    """Lists the data classes by name, each with whether the caller may read its values."""
 
     method = _METHOD
     asked_by = "any node"
@@ -74,7 +77,7 @@ class ListDataClasses(Query[ViewObject], frozen=True, tag=1):
 
 
 class CountExpiring(Query[ExpiringCounts], frozen=True, tag=2):
-    """Of some rows: how many would lose a class at once if it were kept so long."""
+    """Counts, for one range of key rows, how many would lose a data class at once with this retention period."""
 
     method = _METHOD
     asked_by = "any node"
@@ -86,7 +89,7 @@ class CountExpiring(Query[ExpiringCounts], frozen=True, tag=2):
     async def execute(self, leader: Coordinator) -> ExpiringCounts:
         keep_s = leader.settings.history_keep_s if self.keep_s is None else self.keep_s
         ended_by, after = leader.cluster_clock.now() - keep_s, self.after
-        found: dict[bytes, bool] = {}  # whether it is a kept value
+        found: dict[bytes, bool] = {}  # row id -> whether it is a key-value entry
         for _ in range(_SLICES_PER_QUERY):
             await resolve_legal_holds(leader)
             page, finder = (
@@ -105,7 +108,7 @@ class CountExpiring(Query[ExpiringCounts], frozen=True, tag=2):
 
 
 class PutDataClassMutation(Mutation[ViewObject], frozen=True, tag=180):
-    """Raises Conflict at the limit."""
+    """Creates or updates a data class. Raises Conflict if the tenant has too many."""
 
     asked_by = "any node"
     tenant: str
@@ -118,7 +121,7 @@ class PutDataClassMutation(Mutation[ViewObject], frozen=True, tag=180):
 
 
 class DeleteDataClassMutation(Mutation[None], frozen=True, tag=181):
-    """Raises NotFound, Conflict."""
+    """Deletes a data class. Raises NotFound or Conflict."""
 
     asked_by = "any node"
     tenant: str
@@ -147,11 +150,11 @@ def _class_object(leader: Coordinator, tenant: str, name: str) -> ViewObject:
     }
 
 
-# ---- holds ----------------------------------------------------------------------------------------------------
+# ---- legal holds -------------------------------------------------------------------------------------------
 
 
 class ListLegalHolds(Query[ErasureViewPage], frozen=True, tag=3):
-    """By name."""
+    """Lists the legal holds, sorted by name."""
 
     method = _METHOD
     asked_by = "any node"
@@ -167,7 +170,11 @@ class ListLegalHolds(Query[ErasureViewPage], frozen=True, tag=3):
 
 
 class PutLegalHoldMutation(Mutation[ViewObject], frozen=True, tag=183):
-    """For one of the three. Raises NotFound, since a hold with a typo in it would keep nothing; Conflict."""
+    """Places a legal hold on a data subject, a workflow or an execution.
+
+    Raises NotFound for an unknown workflow or execution, because a hold with a typo would protect nothing. May also
+    raise Conflict.
+    """
 
     asked_by = "any node"
     tenant: str
@@ -188,7 +195,7 @@ class PutLegalHoldMutation(Mutation[ViewObject], frozen=True, tag=183):
         return hold_object(self.name, stored)
 
     async def _rows(self, leader: Coordinator) -> tuple[bytes, ...]:
-        with acting_as(None):  # `data:manage` is for the whole tenant
+        with acting_as(None):  # `data:manage` covers the whole tenant
             x = await leader.execution(self.execution)
         if x.tenant != self.tenant:
             raise NotFound(f"no execution {self.execution!r} is known")
@@ -196,7 +203,7 @@ class PutLegalHoldMutation(Mutation[ViewObject], frozen=True, tag=183):
 
 
 class ReleaseLegalHoldMutation(Mutation[None], frozen=True, tag=184):
-    """Raises NotFound."""
+    """Releases a legal hold. Raises NotFound."""
 
     asked_by = "any node"
     tenant: str
@@ -211,7 +218,7 @@ class ReleaseLegalHoldMutation(Mutation[None], frozen=True, tag=184):
 
 
 class PreviewErasure(Query[ViewObject], frozen=True, tag=4):
-    """What would go."""
+    """Reports what an erasure would erase."""
 
     method = _METHOD
     asked_by = "any node"
@@ -223,7 +230,7 @@ class PreviewErasure(Query[ViewObject], frozen=True, tag=4):
 
 
 class ListErasures(Query[ErasureViewPage], frozen=True, tag=5):
-    """Newest first, without receipts. `below`: a number; 0: from the newest."""
+    """Lists erasures without their receipts, newest first. A nonzero `below` selects only lower numbers."""
 
     method = _METHOD
     asked_by = "any node"
@@ -245,7 +252,7 @@ class ListErasures(Query[ErasureViewPage], frozen=True, tag=5):
 
 
 class GetErasure(Query[ViewObject], frozen=True, tag=6):
-    """Raises NotFound."""
+    """Returns an erasure. Raises NotFound."""
 
     method = _METHOD
     asked_by = "any node"
@@ -257,7 +264,7 @@ class GetErasure(Query[ViewObject], frozen=True, tag=6):
 
 
 class RequestErasureMutation(Mutation[ViewObject], frozen=True, tag=186):
-    """Raises Conflict at the limit."""
+    """Requests the erasure of a data subject. Raises Conflict if too many erasures are open."""
 
     asked_by = "any node"
     is_remembered = False
@@ -273,16 +280,17 @@ class RequestErasureMutation(Mutation[ViewObject], frozen=True, tag=186):
         for _ in range(_TRIES_MAX):
             number = c.erasure_number_for(leader.state, self.tenant, self.subject, self.key)
             known = ERASURES.of(leader.state).get((self.tenant, number))
-            if known is not None and known.key == self.key:  # in the log its digest could outlast the scrub
+            # a retry must not log the digest, which could outlive the scrub
+            if known is not None and known.key == self.key:
                 return _erasure(leader, self.tenant, number)
-            with suppress(NotFound):  # another has got that number
+            with suppress(NotFound):  # another request took that number
                 await leader.propose(c.RequestErasure(self.tenant, number, *arguments), size=len(self.why))
                 return _erasure(leader, self.tenant, number)
         raise Overloaded("many erasures are asked for at once; ask again", limit="erasures_at_once_max")
 
 
 class WithdrawErasureMutation(Mutation[ViewObject], frozen=True, tag=187):
-    """Raises NotFound, and Conflict for one that has begun."""
+    """Withdraws an erasure. Raises NotFound, or Conflict if it has already started to erase."""
 
     asked_by = "any node"
     tenant: str
@@ -305,7 +313,7 @@ def _erasure(leader: Coordinator, tenant: str, number: int, *, whole: bool = Tru
 
 
 class GetScrub(Query[ViewObject], frozen=True, tag=7):
-    """The last one."""
+    """Returns the latest scrub."""
 
     method = _METHOD
     asked_by = "any node"
@@ -315,7 +323,7 @@ class GetScrub(Query[ViewObject], frozen=True, tag=7):
 
 
 class StartScrubMutation(Mutation[ViewObject], frozen=True, tag=193):
-    """One more."""
+    """Starts a new scrub."""
 
     asked_by = "any node"
 
@@ -325,7 +333,7 @@ class StartScrubMutation(Mutation[ViewObject], frozen=True, tag=193):
 
 
 class ReportScrubFailure(Query[None], frozen=True, tag=1):
-    """The scrub of the node that asks has failed."""
+    """Reports that the scrub failed on the calling node."""
 
     method = "engine.scrub_trouble"
     node: str
@@ -337,7 +345,7 @@ class ReportScrubFailure(Query[None], frozen=True, tag=1):
 
 
 class ConfirmScrubMutation(Mutation[None], frozen=True, tag=194):
-    """Of the node that asks."""
+    """Confirms that the calling node has completed a scrub."""
 
     node: str
     number: int

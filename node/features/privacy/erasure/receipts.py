@@ -1,7 +1,8 @@
-"""The receipt of an erasure: `{"receipt": {…}, "seal": {…}}`. It has neither the name nor the reason that was typed.
+"""Signed erasure receipts: `{"receipt": {…}, "seal": {…}}`. They contain neither the subject nor the reason.
 
-The seal is that of the audit log's exports (node/identity/seals.py), for the chain `erasure`. Its hash is the SHA-256
-of `receipt` as JSON in UTF-8 with sorted keys and no spaces, so the document may be laid out anew.
+The signature has the same format as that of audit log exports (node/identity/chain_signatures.py), with the chain
+`erasure`. It covers the SHA-256 of `receipt` as UTF-8 JSON with sorted keys and no spaces, so the document can be
+reformatted.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ CHAIN: Final = "erasure"
 
 
 class SignedErasureReceipt(Struct, frozen=True, forbid_unknown_fields=True):
-    """The document."""
+    """A receipt with its signature."""
 
     receipt: dict[str, Any]
     seal: SignedHead
@@ -32,7 +33,7 @@ class SignedErasureReceipt(Struct, frozen=True, forbid_unknown_fields=True):
 def build_receipt(
     key: ErasureKey, erasure: Erasure, scrub: ScrubState, members: Sequence[str], now: float
 ) -> dict[str, Any]:
-    """Of one whose scrub all `members` with a replica have confirmed."""
+    """Build the receipt of an erasure whose scrub all `members` with a replica have confirmed."""
     scrubbed = {id: at for id, (number, at) in sorted(scrub.confirmed.items()) if number >= erasure.scrub}
     return {
         "id": f"er-{key[1]}",
@@ -50,7 +51,7 @@ def build_receipt(
 
 
 def counts_object(counts: ErasureCounts) -> dict[str, Any]:
-    """As receipts and the API have it."""
+    """Return the counts as receipts and the API show them."""
     return {
         "executions": counts.executions,
         "items": counts.items,
@@ -63,19 +64,21 @@ def counts_object(counts: ErasureCounts) -> dict[str, Any]:
 
 
 def summary_of(counts: ErasureCounts) -> str:
-    """For a line of the audit log."""
+    """Return a one-line summary of the counts for the audit log."""
     return f"executions: {counts.executions}, items: {counts.items}, kept values: {counts.values}"
 
 
 def sign_receipt(receipt: dict[str, Any], number: int, signer: ChainSigner, *, wall: float) -> str:
-    """The document, as JSON."""
+    """Sign a receipt, and return the document as JSON."""
     return msgspec.json.encode(
         SignedErasureReceipt(receipt, signer.sign(CHAIN, number, _hash(receipt), wall=wall))
     ).decode()
 
 
 def verify_receipt(document: bytes, authorities: Sequence[x509.Certificate]) -> SignedErasureReceipt:
-    """What a node of a cluster with one of these CA certificates has signed. Raises SealInvalid."""
+    """Verify that a node certified by one of these CAs signed the receipt, and return it. Raises
+    `SignedHeadInvalid`.
+    """
     try:
         found = msgspec.json.decode(document, type=SignedErasureReceipt)
         json.loads(document, object_pairs_hook=_reject_duplicate_fields)
@@ -88,7 +91,7 @@ def verify_receipt(document: bytes, authorities: Sequence[x509.Certificate]) -> 
 
 
 def _reject_duplicate_fields(fields: list[tuple[str, object]]) -> None:
-    """Of two fields with one name the last would be checked, and the first be read."""
+    """Reject duplicate JSON keys. The last value would be verified, while a person would read the first."""
     if len(dict(fields)) < len(fields):
         raise SignedHeadInvalid("it was changed after it was signed: a field is there twice")
 

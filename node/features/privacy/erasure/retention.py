@@ -1,7 +1,7 @@
-"""The leader's sweep over the rows of keys, for classes that have had their time.
+"""The leader's sweep over the key rows, which erases data classes whose retention period is over.
 
-A sweep reads all rows in slices and learns when the next one is due. Until then there is none, unless a class or a hold
-changes; a cluster that has never marked anything has none at all.
+A sweep reads all rows in slices and works out when the next sweep is due. None runs before then, unless a data class or
+a legal hold changes. A cluster that has never classified any data runs no sweeps.
 """
 
 from __future__ import annotations
@@ -22,25 +22,25 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 ROWS_PER_SLICE: Final = 500
-"""Rows in one turn of the loop: about 2 ms."""
+"""The rows read in one event loop iteration, which takes about 2 ms."""
 _BETWEEN_SLICES_S: Final = 0.01
 _PAUSE_S_MAX: Final = 3600.0
 _PAUSE_PER_ROW_S: Final = _PAUSE_S_MAX / 1e6
 
 
 class RetentionSweeper:
-    """For one time in office."""
+    """Schedules and runs retention sweeps during one leadership term."""
 
     def __init__(self, leader: Coordinator) -> None:
         self._leader = leader
-        self._conditions: object = None  # classes and holds at the last sweep
+        self._conditions: object = None  # data classes and legal holds at the last sweep
         self._index = 0
         self._not_before = 0.0
-        self._due = 0.0  # of the rows that it has seen
-        self._due_if_changed = 0.0  # of those that may have ended since
+        self._due = 0.0  # the earliest expiry among the rows of the last sweep
+        self._due_if_changed = 0.0  # the earliest expiry of rows that may have ended since
 
     def is_due(self) -> bool:
-        """Could a sweep find something?"""
+        """Return whether a sweep could find expired data."""
         leader = self._leader
         if not leader.state.vault.has_class_keys:
             return False
@@ -51,12 +51,15 @@ class RetentionSweeper:
         return leader.cluster_clock.now() >= max(due, self._not_before)
 
     async def sweep(self) -> int:
-        """How many executions and kept values have lost keys. Raises what proposing does."""
+        """Run a sweep, and return how many executions and key-value entries lost keys.
+
+        Raises any error from proposing a command.
+        """
         leader, history_keep_s = self._leader, self._leader.settings.history_keep_s
         classes, changes = dict(leader.state.classes), leader.state.holds.changes
         index, started_at = leader.replica.applied_index, leader.cluster_clock.now()
         next_due, after, seen, expired = math.inf, b"", 0, 0
-        emptied: dict[bytes, None] = {}  # executions that have lost items: forgotten after the last of them
+        emptied: dict[bytes, None] = {}  # executions with expired items; each is deleted after its last item
         while page := leader.state.key_rows.page(after, limit=ROWS_PER_SLICE):
             await resolve_legal_holds(leader)
             now, expiring, finder = (
@@ -87,7 +90,8 @@ class RetentionSweeper:
         )
         pause_s = max(min(shortest_s / 100, _PAUSE_S_MAX), seen * _PAUSE_PER_ROW_S)
         self._conditions, self._index, self._due = (classes, changes), index, next_due
-        self._due_if_changed = started_at + min(shortest_s, 24 * _PAUSE_S_MAX)  # old executions get rows, too
+        # re-encryption adds rows for old executions
+        self._due_if_changed = started_at + min(shortest_s, 24 * _PAUSE_S_MAX)
         self._not_before = leader.cluster_clock.now() + pause_s
         return expired
 
@@ -105,7 +109,7 @@ class RetentionSweeper:
 
 
 def would_expire(finder: ObstacleFinder, id: bytes, row: KeyRow, name: str, *, ended_by: float) -> bool:
-    """Would the row lose this class, if it went for all that have ended by then?"""
+    """Return whether the row would lose this data class if it expired for everything that ended by `ended_by`."""
     if name not in (row.parts or row.classes) or row.ended > ended_by:
         return False
     ended = _retention_start(finder, id, row)
@@ -115,8 +119,10 @@ def would_expire(finder: ObstacleFinder, id: bytes, row: KeyRow, name: str, *, e
 def _expiry_times(
     finder: ObstacleFinder, id: bytes, row: KeyRow, owner: KeyRow, *, now: float, history_keep_s: float
 ) -> list[float]:
-    """When its classes go, and when it is forgotten. An item without keys of its own goes with the last class of its
-    execution."""
+    """Return when each data class of a row expires, and when the row itself is deleted.
+
+    An item without its own keys expires with the last data class of its execution.
+    """
     if owner.users:
         return []
     names = row.parts or owner.classes

@@ -1,10 +1,10 @@
-"""What is kept of erasures, and of the scrubs that take erased keys off the disks.
+"""The stored state of erasures, and of the scrubs that remove erased keys from the disks.
 
-    open ──▶ scrubbing ──▶ done          open: rows go as soon as nothing is in their way
-      └────▶ withdrawn                   scrubbing: all are gone, and so is the subject's digest
+    open ──▶ scrubbing ──▶ done          open: each key row is erased as soon as nothing blocks it
+      └────▶ withdrawn                   scrubbing: all rows are erased, and so is the subject's digest
 
-Scrubs are numbered. A node that has applied the beginning of one scrubs its disk and confirms that number: nothing that
-was erased before the beginning is there any more.
+Scrubs are numbered. When a node applies the start of a scrub, it scrubs its disk and confirms the number. Its disk then
+holds nothing that was erased before that start.
 """
 
 from __future__ import annotations
@@ -24,29 +24,29 @@ from node.values.classified_format import ROW_BYTES, merge_classes
 
 OPEN, SCRUBBING, DONE, WITHDRAWN = "open", "scrubbing", "done", "withdrawn"
 hosts_max: Final = 500
-"""That one receipt names; it says when there were more."""
+"""The maximum number of hosts that a receipt lists. The receipt says if there were more."""
 
 ErasureKey = tuple[str, int]
-"""(tenant, number): people see er-9."""
+"""The tenant and number of an erasure. Users see number 9 as `er-9`."""
 
 
 class ErasureCounts(Struct, array_like=True, frozen=True):
-    """What has gone, or would."""
+    """Counts the data that an erasure has erased, or would erase."""
 
     executions: int = 0
     items: int = 0
     values: int = 0
-    shared: int = 0  # of all these: about other people too
+    shared: int = 0  # how many of the above are about other people too
     classes: tuple[str, ...] = ()
-    hosts: tuple[str, ...] = ()  # one more than `hosts_max` at most
+    hosts: tuple[str, ...] = ()  # at most `hosts_max` + 1
 
     @property
     def rows(self) -> int:
-        """Of all kinds."""
+        """The total number of key rows."""
         return self.executions + self.items + self.values
 
     def plus(self, id: bytes, row: KeyRow, owner: KeyRow) -> ErasureCounts:
-        """With one more, if it has keys."""
+        """Return the counts with one more key row, unless that row has no keys."""
         if not has_keys(row):
             return self
         is_item = len(id) > ROW_BYTES
@@ -61,50 +61,49 @@ class ErasureCounts(Struct, array_like=True, frozen=True):
 
 
 class ErasureBlockers(Struct, array_like=True, frozen=True):
-    """What is in the way of an erasure, as the leader has seen it last."""
+    """The things that block an erasure, as of the leader's last check."""
 
-    live: int = 0  # executions
+    live: int = 0  # live executions
     until: float = 0.0  # when the last of them is terminated
-    held: int = 0  # executions and kept values
-    holds: tuple[str, ...] = ()  # some of their names
-    shared: int = 0  # rows about others too, which it may not take
+    held: int = 0  # executions and key-value entries under legal hold
+    holds: tuple[str, ...] = ()  # the names of the first few legal holds
+    shared: int = 0  # rows about other people too, which it may not erase
 
 
 class Erasure(Struct, array_like=True, frozen=True):
-    """A request to erase a person. It belongs to its tenant."""
+    """A tenant's request to erase the data of a person."""
 
-    subject: bytes  # a digest; b"" once no row has to be found by it
+    subject: bytes  # a digest; b"" once it is no longer needed to find rows
     why: str
     by: str
-    key: str  # of its repetitions
+    key: str  # identifies retries of the request
     at: float
-    now_at: float = 0.0  # since when it is not to wait
+    now_at: float = 0.0  # when `now` was requested, or 0
     takes_shared: bool = False
-    nodes: tuple[str, ...] = ()  # that may have had a replica meanwhile
+    nodes: tuple[str, ...] = ()  # nodes that may have had a replica since the request
     status: str = OPEN
     left: ErasureBlockers = ErasureBlockers()
     gone: ErasureCounts = ErasureCounts()
     terminated: int = 0
-    begun_at: float = 0.0  # from then on it cannot be withdrawn
+    begun_at: float = 0.0  # once set, the erasure cannot be withdrawn
     erased_at: float = 0.0
-    scrub: int = 0  # the first one that counts for it
+    scrub: int = 0  # the number of the first scrub that covers it
     ended_at: float = 0.0
-    was_restored: bool = False  # the cluster began again meanwhile: more may have gone than it has counted
+    was_restored: bool = False  # the cluster was restored meanwhile, so the counts may be too low
     receipt: str = ""
-    parted: dict[
-        bytes, tuple[str, bytes]
-    ] = {}  # batch -> (its classes, up to which item have their own keys)
+    # execution row -> (its data classes, the last item that has its own keys)
+    parted: dict[bytes, tuple[str, bytes]] = {}
 
 
 class ErasureTable(Rows[ErasureKey, Erasure]):
-    """Of all tenants, each with its own numbers."""
+    """The erasures of all tenants. Each tenant has its own sequence of numbers."""
 
     __slots__ = ("unfinished",)
 
     def __init__(self) -> None:
         super().__init__()
         self.unfinished: dict[ErasureKey, None] = {}
-        """Those that the leader has work with."""
+        """The erasures on which the leader still has to work."""
 
     def __setitem__(self, key: ErasureKey, erasure: Erasure) -> None:
         super().__setitem__(key, erasure)
@@ -114,17 +113,17 @@ class ErasureTable(Rows[ErasureKey, Erasure]):
             self.unfinished.pop(key, None)
 
     def load(self, rows: Iterable[tuple[ErasureKey, Erasure]]) -> None:
-        """See Rows."""
+        """Load stored rows, and rebuild `unfinished`."""
         for key, erasure in rows:
             self[key] = erasure
         self.changed = {}
 
     def numbers(self, tenant: str) -> list[int]:
-        """Oldest first."""
+        """Return the tenant's erasure numbers, oldest first."""
         return sorted(number for owner, number in self if owner == tenant)
 
     def in_status(self, key: ErasureKey, *statuses: str) -> Erasure:
-        """Raises Refusal for one that is in another."""
+        """Return an erasure. Raises `Refusal` if it does not exist or has none of these statuses."""
         erasure = self.get(key)
         if erasure is None:
             raise Refusal("not_found", f"there is no erasure er-{key[1]}")
@@ -133,74 +132,74 @@ class ErasureTable(Rows[ErasureKey, Erasure]):
         return erasure
 
     def reset_after_recovery(self) -> None:
-        """See Rows."""
+        """Record in each unfinished erasure that the cluster was restored."""
         for key in list(self.unfinished):
             self[key] = replace(self[key], was_restored=True)
 
     def check_invariants(self) -> None:
-        """See Rows."""
+        """Assert that the subject and the receipt of each erasure match its status."""
         for erasure in self.values():
             assert erasure.status == WITHDRAWN or bool(erasure.subject) == (erasure.status == OPEN)
             assert bool(erasure.receipt) == (erasure.status == DONE)
 
 
 class ScrubState(Struct, array_like=True, frozen=True):
-    """Where the scrubs stand. It belongs to the cluster."""
+    """The cluster-wide progress of scrubs."""
 
-    number: int = 0  # of the last one that has begun
+    number: int = 0  # the latest scrub that has started
     begun_at: float = 0.0
-    due: float = 0.0  # of the next one; 0: none is needed
-    confirmed: dict[str, tuple[int, float]] = {}  # node -> (its last one, when; 0: it had no keys)
+    due: float = 0.0  # when the next scrub starts; 0 if none is needed
+    confirmed: dict[str, tuple[int, float]] = {}  # node -> (its last scrub, the time or 0 if it had no keys)
 
     def last_confirmed_by(self, node: str) -> int:
-        """The last one that the node has confirmed."""
+        """Return the number of the last scrub that the node has confirmed."""
         return self.confirmed.get(node, (0, 0.0))[0]
 
     def has_confirmed(self, node: str, number: int) -> bool:
-        """Has the node confirmed this one, or a later one?"""
+        """Return whether the node has confirmed this scrub or a later one."""
         return self.last_confirmed_by(node) >= number
 
 
 class ScrubTable(Rows[int, ScrubState]):
-    """One row, from the first scrub on."""
+    """A table with a single row, which exists once the first scrub is scheduled."""
 
     __slots__ = ()
 
     @property
     def last(self) -> ScrubState:
-        """That row."""
+        """The single row, or an empty one."""
         return self.get(1) or ScrubState()
 
     def schedule(self, due: float) -> int:
-        """The number of the next one, which begins then at the latest."""
+        """Schedule the next scrub for `due` at the latest, and return its number."""
         if not 0.0 < self.last.due <= due:
             self[1] = replace(self.last, due=due)
         return self.last.number + 1
 
     def start(self, now: float, nodes: Iterable[str]) -> int:
-        """Its number. Only what these nodes have confirmed is kept."""
+        """Start a scrub and return its number. Only the confirmations of `nodes` are retained."""
         known = self.last.confirmed
         self[1] = ScrubState(self.last.number + 1, now, 0.0, {id: known[id] for id in nodes if id in known})
         return self.last.number
 
     def confirm(self, node: str, number: int, now: float) -> None:
-        """It has scrubbed its disk."""
+        """Record that a node has scrubbed its disk."""
         if number <= self.last.number and not self.last.has_confirmed(node, number):
             self[1] = replace(self.last, confirmed=self.last.confirmed | {node: (number, now)})
 
     def reset_after_recovery(self) -> None:
-        """See Rows. The disks are others, whatever their nodes are called."""
+        """Clear the confirmations after a restore. The disks are different, even if the node names are the same."""
         if self:
             self[1] = replace(self.last, confirmed={})
 
 
 def replica_nodes(state: State) -> tuple[str, ...]:
-    """The members that may have a replica: those that vote, could, or did."""
+    """Return the members that may have a replica: current, standby and former voters."""
     return tuple(sorted(id for id, member in state.membership.members.items() if member.role == "voter"))
 
 
 def is_scrubbed(state: State, number: int) -> bool:
-    """Have all confirmed this scrub? After a restore there is a moment without members."""
+    """Return whether all replica nodes have confirmed the scrub. False while a restored cluster has no members."""
     scrub = SCRUBS.of(state).last
     return (
         scrub.number >= number

@@ -1,5 +1,7 @@
-"""Why the scrubs of nodes fail, as they have told the leader. It is not in the log, which a full disk may not take:
-each try tells it again."""
+"""The scrub failures that nodes have reported to the leader.
+
+They are held in memory only, because a full disk may not accept log entries. Each failed attempt reports again.
+"""
 
 from __future__ import annotations
 
@@ -13,16 +15,16 @@ if TYPE_CHECKING:
 
 
 class ScrubFailure(Struct, frozen=True, array_like=True):
-    """Of a node's last try."""
+    """The reason why a node's last scrub attempt failed."""
 
-    number: int  # of the scrub
+    number: int  # the scrub's number
     text: str
-    is_full: bool  # its disk: that does not pass by itself
+    is_full: bool  # the disk is full, which needs an operator
 
 
 _reported: Final[WeakKeyDictionary[Coordinator, dict[str, ScrubFailure]]] = WeakKeyDictionary()
 
 
 def scrub_failures_of(leader: Coordinator) -> dict[str, ScrubFailure]:
-    """By node."""
+    """Return the leader's mutable mapping of failures by node id."""
     return _reported.setdefault(leader, {})

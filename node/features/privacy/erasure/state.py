@@ -1,8 +1,10 @@
-"""The commands of classes, holds, erasures and scrubs. Each decides by the state as it is when it is applied: what the
-leader has seen before is only a proposal.
+"""Commands for data classes, legal holds, erasures and scrubs.
 
-Those that remove keys write to more than one home: the rows, the erasure that counts them, the scrub that is wanted. So
-no crash makes a receipt wrong; a state that is split has to count by slice.
+Each command decides from the state at the time it is applied. The leader's earlier findings are only a proposal.
+
+A command that removes keys atomically updates tables with different owners: the key rows, the erasure that counts them,
+and the scrub schedule. No crash can therefore make a receipt wrong. If the state is ever sharded, counts must be stored
+per shard.
 """
 
 from __future__ import annotations
@@ -49,11 +51,11 @@ from node.values.classified_inputs import classes_in
 
 FEATURE_LEVEL: Final = 8
 
-# ---- classes --------------------------------------------------------------------------------------------------
+# ---- data classes ------------------------------------------------------------------------------------------
 
 
 class PutDataClass(Command, frozen=True, tag=180):
-    """Make a class, or change it."""
+    """Creates or updates a data class."""
 
     feature_level = FEATURE_LEVEL
     tenant: str
@@ -74,7 +76,7 @@ class PutDataClass(Command, frozen=True, tag=180):
 
 
 class DeleteDataClass(Command, frozen=True, tag=181):
-    """Values that have it still are kept as long as the history."""
+    """Deletes a data class. Values that still have it are retained as long as the history."""
 
     feature_level = FEATURE_LEVEL
     tenant: str
@@ -96,10 +98,13 @@ class DeleteDataClass(Command, frozen=True, tag=181):
 
 
 class ExpireKeyRows(InternalCommand, frozen=True, tag=182):
-    """Classes of these executions, items and kept values go if they have had their time; a row that has none left is
-    forgotten with its history. An item loses its keys after its execution, and is forgotten before it.
+    """Erases the expired data classes of these executions, loop items and key-value entries.
 
-    `history_keep_s` is the leader's. The answer is how many executions and kept values have lost keys."""
+    A row with no class left is deleted when its history expires. An item loses its keys after its execution does, and
+    is deleted before it.
+
+    `history_keep_s` is the leader's setting. Returns how many executions and key-value entries lost keys.
+    """
 
     feature_level = FEATURE_LEVEL
     ids: list[bytes]
@@ -124,7 +129,7 @@ class ExpireKeyRows(InternalCommand, frozen=True, tag=182):
         )
         is_spent = len(expired) == len(names)
         if is_item and is_spent and has_keys(owner):
-            return False  # by its subjects an erasure finds the execution
+            return False  # an erasure finds the execution through the item's subjects
         is_old = is_spent and age_s >= self.history_keep_s
         if is_old and not (may_have_items(id, row) and item_rows_of(keys, id, limit=1)):
             with without_items(keys, id):
@@ -139,7 +144,7 @@ class ExpireKeyRows(InternalCommand, frozen=True, tag=182):
 
 
 def class_names(state: State, tenant: str) -> tuple[str, ...]:
-    """Sorted, with the built-in ones."""
+    """Return the sorted names of the tenant's data classes, including the built-in ones."""
     return merge_classes(BUILT_IN_CLASSES, [name for owner, name in state.classes if owner == tenant])
 
 
@@ -160,22 +165,25 @@ def _workflows_with(state: State, tenant: str, name: str) -> list[str]:
 
 
 def _may_be_held(state: State, row: KeyRow) -> bool:
-    """Has it uploads, while a new hold has yet to learn which payloads it keeps?"""
+    """Return whether the row has uploads while the payloads of a new legal hold are still unknown."""
     return bool(row.uploads) and row.tenant in state.holds.unsearched
 
 
 def _drop_uploads(context: ApplyContext, names: Iterable[bytes]) -> None:
-    """They have the values as they came, under no row. One that a live execution has too goes with that."""
+    """Delete uploaded payloads, which hold the original values and are not protected by any key row.
+
+    An upload that a live execution also uses is deleted with that execution.
+    """
     payloads = context.state.payloads
     unheld = [name for name in names if name not in context.state.holds.payloads.counts]
     payloads.drop(unheld, float("inf"))
 
 
-# ---- holds ----------------------------------------------------------------------------------------------------
+# ---- legal holds -------------------------------------------------------------------------------------------
 
 
 class PutLegalHold(Command, frozen=True, tag=183):
-    """Make a hold; of one that is there only the reason changes."""
+    """Places a legal hold. If it already exists, only its reason changes."""
 
     feature_level = FEATURE_LEVEL
     tenant: str
@@ -205,7 +213,7 @@ class PutLegalHold(Command, frozen=True, tag=183):
 
 
 class ReleaseLegalHold(Command, frozen=True, tag=184):
-    """What has waited for it goes."""
+    """Releases a legal hold, so that the erasures and expiries that it blocked can proceed."""
 
     feature_level = FEATURE_LEVEL
     tenant: str
@@ -221,7 +229,7 @@ class ReleaseLegalHold(Command, frozen=True, tag=184):
 
 
 class AddLegalHoldPayloads(InternalCommand, frozen=True, tag=185):
-    """Executions that had ended before the hold of `since` have these."""
+    """Adds the payloads of already ended executions to the legal hold that was placed at `since`."""
 
     feature_level = FEATURE_LEVEL
     tenant: str
@@ -246,8 +254,13 @@ class AddLegalHoldPayloads(InternalCommand, frozen=True, tag=185):
 
 
 class RequestErasure(Command, frozen=True, tag=186):
-    """The answer is its number. A person has one open erasure: asked for again, it gains `is_now` and `takes_shared`.
-    `number` is what the leader expects that to be, for the audit log; else it is refused, and asked anew."""
+    """Opens an erasure and returns its number.
+
+    A person has at most one open erasure. A second request can only add `is_now` and `takes_shared` to it.
+
+    `number` is the number that the leader expects, which the audit log needs. If it is wrong, the command is rejected
+    and the leader retries.
+    """
 
     feature_level = FEATURE_LEVEL
     tenant: str
@@ -275,7 +288,7 @@ class RequestErasure(Command, frozen=True, tag=186):
                 key=self.key,
                 now_at=context.now if self.is_now else erasure.now_at,
                 takes_shared=erasure.takes_shared or self.takes_shared,
-                left=ErasureBlockers(),  # whoever asks is not told of an obstacle that has gone
+                left=ErasureBlockers(),  # do not report blockers that no longer apply
             )
             scrubs = SCRUBS.of(context.state)
             if self.is_now and erasure.gone.rows and scrubs.last.due:
@@ -298,7 +311,7 @@ class RequestErasure(Command, frozen=True, tag=186):
 
 
 def erasure_number_for(state: State, tenant: str, subject: bytes, key: str) -> int:
-    """Of the erasure that this request repeats, else of the open one of this subject, else the next."""
+    """Return the number of the erasure that this request retries, else the subject's open one, else a new one."""
     own = {number: each for (owner, number), each in ERASURES.of(state).items() if owner == tenant}
     found = [number for number, each in own.items() if each.key == key]
     found += [number for number, each in own.items() if each.status == OPEN and each.subject == subject]
@@ -318,7 +331,7 @@ class _ErasureCommand(Command, frozen=True):
 
 
 class WithdrawErasure(_ErasureCommand, frozen=True, tag=187):
-    """It keeps its subject until what it has barred opens again."""
+    """Withdraws an erasure. It retains its subject until the rows that it blocked are readable again."""
 
     def apply(self, context: ApplyContext) -> None:
         erasure = self._erasure(context.state, OPEN, WITHDRAWN)
@@ -337,10 +350,12 @@ class WithdrawErasure(_ErasureCommand, frozen=True, tag=187):
 
 
 class EraseKeyRows(_ErasureCommand, InternalCommand, frozen=True, tag=188):
-    """Each of these goes with all that it feeds, if nothing is in the way; one that is held is barred. For an erasure
-    that is withdrawn they open again.
+    """Erases each of these key rows, and all rows that it feeds, if there is no obstacle.
 
-    The answer is how many it is through with. It stops at a batch whose items do not all have their own keys yet."""
+    A row under legal hold is blocked from being read instead. For a withdrawn erasure, the rows are unblocked.
+
+    Returns the number of ids processed. It stops at an execution whose items do not all have their own keys yet.
+    """
 
     ids: list[bytes]
 
@@ -359,17 +374,17 @@ class EraseKeyRows(_ErasureCommand, InternalCommand, frozen=True, tag=188):
 
 
 class _RowEraser:
-    """The work of one `EraseRows`."""
+    """Carries out one `EraseKeyRows` command."""
 
     def __init__(self, context: ApplyContext, erasure: Erasure) -> None:
         self.gone, self.parted = erasure.gone, dict(erasure.parted)
         self._context, self._erasure, self._keys = context, erasure, context.state.key_rows
         self._finder = ObstacleFinder(context.state)
-        self._erased: set[bytes] = set()  # of `Obstacles.beyond`
+        self._erased: set[bytes] = set()  # keys of `ErasureObstacles.beyond` that are done
         self._items_left = ROWS_PER_BATCH
 
     def process(self, id: bytes) -> bool:
-        """False: the next command has to go on with it."""
+        """Erase, block or unblock a row. Return False if the next command must continue with it."""
         keys, erasure = self._keys, self._erasure
         row = keys.get(id)
         if row is None or not has_keys(row):
@@ -391,7 +406,7 @@ class _RowEraser:
         return True
 
     def _detach_items(self, id: bytes) -> bool:
-        """Do its items open without it?"""
+        """Give an execution's items their own keys, up to the batch limit. Return whether all now have them."""
         keys, row = self._keys, self._keys.get(id)
         if row is None or not row.classes:
             return True
@@ -405,7 +420,7 @@ class _RowEraser:
             return True
         self._items_left -= ITEM_LOOKUP_COST + len(items)
         if row.seed:
-            with without_items(keys, id):  # without its seed it is not retried, which could bring more items
+            with without_items(keys, id):  # removing the seed prevents a retry, which could add items
                 keys.expire(id, (), self._context.now)
         self.parted[id] = row.names, items[-1] if len(items) == limit else LAST
         return len(items) < limit
@@ -421,7 +436,7 @@ class _RowEraser:
 
 
 class TerminateForErasure(_ErasureCommand, InternalCommand, frozen=True, tag=189):
-    """It waits for these no longer. Each is named with the row for whose sake it ends."""
+    """Terminates executions that an erasure no longer waits for. Each is paired with the key row that it blocks."""
 
     executions: list[tuple[str, bytes]]
 
@@ -444,7 +459,7 @@ class TerminateForErasure(_ErasureCommand, InternalCommand, frozen=True, tag=189
 
 
 class RecordErasureBlockers(_ErasureCommand, InternalCommand, frozen=True, tag=190):
-    """What it waits for. With `now`, what has gone so far leaves the disks without the rest."""
+    """Records what an erasure is waiting for. With `now`, also schedules a scrub for the rows erased so far."""
 
     left: ErasureBlockers
 
@@ -456,9 +471,12 @@ class RecordErasureBlockers(_ErasureCommand, InternalCommand, frozen=True, tag=1
 
 
 class ForgetSubject(_ErasureCommand, InternalCommand, frozen=True, tag=191):
-    """No row is left that has to be found. The digest goes before the scrub, which takes it off the disks too."""
+    """Removes the subject's digest from an erasure once no rows are left to find.
 
-    status: str  # that the leader has looked at the rows for
+    This happens before the scrub, so that the scrub removes the digest from the disks too.
+    """
+
+    status: str  # the erasure's status when the leader checked the rows
 
     def apply(self, context: ApplyContext) -> None:
         state = context.state
@@ -481,7 +499,7 @@ class ForgetSubject(_ErasureCommand, InternalCommand, frozen=True, tag=191):
 
 
 class FinishErasure(_ErasureCommand, frozen=True, tag=192):
-    """All have confirmed its scrub."""
+    """Completes an erasure with its receipt, after all nodes have confirmed its scrub."""
 
     receipt: str
     summary: str
@@ -497,7 +515,10 @@ class FinishErasure(_ErasureCommand, frozen=True, tag=192):
 
 
 class RecordReplicaNodes(InternalCommand, frozen=True, tag=195):
-    """A node has come that may get keys. Should it be removed before its scrub, the receipts have to name it."""
+    """Adds new replica nodes to the unfinished erasures.
+
+    Such a node may receive keys. If it is removed before it scrubs its disk, the receipts must list it.
+    """
 
     feature_level = FEATURE_LEVEL
 
@@ -511,7 +532,7 @@ class RecordReplicaNodes(InternalCommand, frozen=True, tag=195):
 
 
 class StartScrub(Command, frozen=True, tag=193):
-    """The answer is its number."""
+    """Starts a scrub and returns its number."""
 
     feature_level = FEATURE_LEVEL
 
@@ -523,7 +544,7 @@ class StartScrub(Command, frozen=True, tag=193):
 
 
 class ConfirmScrub(InternalCommand, frozen=True, tag=194):
-    """This node has scrubbed its disk after that scrub had begun, or it has never had a key."""
+    """Records that a node scrubbed its disk after the scrub started, or that it never had a key."""
 
     feature_level = FEATURE_LEVEL
     node: str

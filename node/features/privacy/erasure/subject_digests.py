@@ -1,5 +1,8 @@
-"""The name in a request becomes a digest here, and gets no further: not into the texts beside it, and not into a call
-that is kept until others have agreed. That one has the subject's **fingerprint** in its place."""
+"""Replaces the data subject in a request with its digest, so that the identifier is never stored.
+
+The request's other texts must not contain the identifier. A change request that waits for approval stores the subject's
+**fingerprint** instead.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ _FINGERPRINT: Final = "fingerprint:"
 
 
 async def authorize_assuming_approval(call: Call) -> None:
-    """Might the caller do this, if others agree? Raises Forbidden."""
+    """Raise Forbidden unless the caller may make this call, given any four-eyes approval that it needs."""
     caller = replace(call.caller, agreed=(DRY_RUN,))
     await Call(call.request, call.route, call.parameters, call.server, caller).check(
         call.route.permission, TENANT
@@ -32,26 +35,30 @@ async def authorize_assuming_approval(call: Call) -> None:
 
 
 async def require_approval(call: Call, fields: Struct, subject: bytes = b"") -> None:
-    """Raises AgreementNeeded; the call is then kept without the name."""
+    """Raise `AgreementNeeded` if the call needs approval. It is then stored without the subject's identifier."""
     if subject:
         call.request.taken = msgspec.json.encode(replace(fields, subject=subject_fingerprint(subject)))
     await call.check(call.route.permission, TENANT)
 
 
 def subject_fingerprint(subject: bytes) -> str:
-    """By it whoever agrees sees that a call is about the person whose dry run shows the same."""
+    """Return the fingerprint of a digest. An approver compares it with that of a dry run to identify the person."""
     return _FINGERPRINT + subject.hex()
 
 
 async def hash_request_subject(call: Call, subject: str, **stored_texts: str) -> bytes:
-    """`kept`: texts of the request that are stored, by field. Raises ApiError, Conflict, and RequestInvalid without a
-    master key."""
+    """Return the digest of a data subject, after checking that no stored text mentions the subject.
+
+    `stored_texts` has the request's texts that will be stored, by field. Raises ApiError or Conflict, or RequestInvalid
+    if there is no master key.
+    """
     if call.caller.carries:
         return bytes.fromhex(subject.removeprefix(_FINGERPRINT))
     try:
         for field, text in stored_texts.items():
             if mentions_subject(subject, text):
-                cast(dict[str, str], call.parameters).pop(field, "")  # a refusal is recorded with these
+                # a rejected call is audited with its parameters
+                cast(dict[str, str], call.parameters).pop(field, "")
                 raise invalid_value(
                     field, "is kept, so it must not name the person; give a date or a case number"
                 )
@@ -63,7 +70,10 @@ async def hash_request_subject(call: Call, subject: str, **stored_texts: str) ->
 
 
 def mentions_subject(subject: str, text: str) -> bool:
-    """Is the subject in the text, in any case and spacing, and not within a longer word? Raises SubjectInvalid."""
+    """Return whether the text contains the subject as a whole word, ignoring case and spacing.
+
+    Raises SubjectInvalid.
+    """
     letters = r"\s*".join(map(re.escape, normalize_subject(subject)[1].replace(" ", "")))
     plain = unicodedata.normalize("NFKC", text).lower()
     return re.search(rf"(?<![a-z0-9]){letters}(?![a-z0-9])", plain) is not None

@@ -1,4 +1,7 @@
-"""What there is of one person, and what is in the way of erasing it. Reads in slices, so the state moves meanwhile."""
+"""Finds a person's key rows, and the obstacles to erasing them.
+
+Rows are read in slices, so the state can change during a survey.
+"""
 
 from __future__ import annotations
 
@@ -19,30 +22,30 @@ if TYPE_CHECKING:
 
 _EXECUTIONS_PER_SLICE: Final = 10_000
 listed_max: Final = 100
-"""Of the executions and values that are about others too."""
+"""The maximum number of listed executions and key-value entries that are about other people too."""
 
 
 @dataclass(slots=True)
 class ErasureSurvey:
-    """`free` and `to_bar` are work for `EraseRows`."""
+    """The key rows of one data subject, grouped by obstacle. `erasable` and `to_bar` go to `EraseKeyRows`."""
 
     found: ErasureCounts = field(default_factory=ErasureCounts)
     erasable: list[bytes] = field(default_factory=list)
     to_bar: list[bytes] = field(default_factory=list)
     barred: list[bytes] = field(default_factory=list)
-    held: set[bytes] = field(default_factory=set)  # rows of executions and kept values
+    held: set[bytes] = field(default_factory=set)  # rows of executions and key-value entries under legal hold
     holds: set[str] = field(default_factory=set)
-    used: set[bytes] = field(default_factory=set)  # only live executions are in their way
-    live: list[tuple[Execution, bytes]] = field(default_factory=list)  # each with one of those; oldest first
-    shared: dict[tuple[str, str, str], None] = field(
-        default_factory=dict
-    )  # (execution, workflow, kept value)
-    _waited_for: set[bytes] = field(default_factory=set)  # of `Obstacles.beyond`
+    used: set[bytes] = field(default_factory=set)  # rows that only live executions block
+    # each with a row in `used`; oldest first
+    live: list[tuple[Execution, bytes]] = field(default_factory=list)
+    # (execution, workflow, key-value key)
+    shared: dict[tuple[str, str, str], None] = field(default_factory=dict)
+    _waited_for: set[bytes] = field(default_factory=set)  # keys of `ErasureObstacles.beyond` already added
 
     def add_row(
         self, state: State, id: bytes, row: KeyRow, found: ErasureObstacles, *, takes_shared: bool
     ) -> None:
-        """One more row that has keys."""
+        """Add a key row that still has keys."""
         owner = found.rows.get(id[:ROW_BYTES]) or state.key_rows.owner(id) or row
         self.found = self.found.plus(id, row, owner)
         if row.is_barred:
@@ -64,12 +67,12 @@ class ErasureSurvey:
 
 
 async def survey_subject(leader: Coordinator, subject: bytes, *, takes_shared: bool) -> ErasureSurvey:
-    """Of all rows that name the subject, and all that they feed."""
+    """Survey all key rows that list the data subject, and all rows that they feed."""
     survey = ErasureSurvey()
     await resolve_legal_holds(leader)
     ids = leader.state.key_rows.ids_for_subject(subject)
     seen, seen_wide, finder = set(ids), set[bytes](), ObstacleFinder(leader.state)
-    for position, id in enumerate(ids, start=1):  # it grows
+    for position, id in enumerate(ids, start=1):  # `ids` grows during the loop
         if finder.state is not leader.state:
             finder = ObstacleFinder(leader.state)
         found, row = finder.obstacles_of(id), leader.state.key_rows.get(id)
@@ -86,13 +89,16 @@ async def survey_subject(leader: Coordinator, subject: bytes, *, takes_shared: b
 
 
 async def resolve_legal_holds(coordinator: Coordinator) -> None:
-    """Until all that held subjects reach is known, so that nobody has to find it in one turn of the loop."""
-    while not coordinator.state.holds.advance_index(ROWS_PER_BATCH):  # noqa: ASYNC110 - each look is a slice of work
+    """Find all rows that legal holds on data subjects cover, in slices, so that no later lookup blocks the loop."""
+    while not coordinator.state.holds.advance_index(ROWS_PER_BATCH):  # noqa: ASYNC110 - each call does a slice of work
         await asyncio.sleep(0)
 
 
 async def _live_executions_using(leader: Coordinator, rows: set[bytes]) -> list[tuple[Execution, bytes]]:
-    """A fork needs the rows of its origins, which do not name it: only for such are all live executions looked at."""
+    """Return the live executions that use these key rows, oldest first, each with one of the rows.
+
+    A fork uses the rows of its origins, which do not refer to it. Only in that case are all live executions scanned.
+    """
     users: dict[str, tuple[Execution, bytes]] = {}
     has_others = False
     for position, id in enumerate(rows, start=1):

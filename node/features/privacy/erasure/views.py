@@ -1,4 +1,4 @@
-"""Classes, holds, erasures and scrubs as the API shows them. No digest of a subject is in any of them."""
+"""API views of legal holds, erasures and scrubs. They never contain the digest of a data subject."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ ScrubFailures = dict[str, ScrubFailure]
 STATUSES: Final = ("erasing", "waiting", "held", "scrubbing", "done", "withdrawn")
 _GRACE_S: Final = 86_400.0
 _SLOW_S: Final = 600.0
-"""A node that is up has scrubbed its disk by then, if it can."""
+"""The time within which a healthy node is expected to finish a scrub."""
 
 
 def status_of(erasure: Erasure) -> str:
-    """One of STATUSES: an open one is called by what is in its way."""
+    """Return one of STATUSES. The status of an open erasure depends on what blocks it."""
     if erasure.status != OPEN:
         return erasure.status
     blockers = erasure.left
@@ -32,7 +32,7 @@ def status_of(erasure: Erasure) -> str:
 
 
 def is_overdue(state: State, erasure: Erasure, now: float) -> bool:
-    """Should somebody look at it?"""
+    """Return whether an erasure is more than a day late, and needs an operator's attention."""
     limits = state.limits.data
     if erasure.status == SCRUBBING:
         return now > erasure.erased_at + (0.0 if erasure.now_at else limits.scrub_after_s) + _GRACE_S
@@ -43,7 +43,7 @@ def is_overdue(state: State, erasure: Erasure, now: float) -> bool:
 def erasure_object(
     state: State, number: int, erasure: Erasure, now: float, failures: ScrubFailures, *, whole: bool = True
 ) -> ViewObject:
-    """`whole`: with its receipt."""
+    """Return the API view of an erasure. `whole` includes its receipt."""
     shown = {
         "id": f"er-{number}",
         "status": status_of(erasure),
@@ -66,7 +66,7 @@ def erasure_object(
 
 
 def preview_object(survey: ErasureSurvey) -> ViewObject:
-    """What an erasure would do."""
+    """Return the API view of what an erasure would do."""
     return {
         "found": counts_object(survey.found),
         "live": len(survey.live),
@@ -80,7 +80,7 @@ def preview_object(survey: ErasureSurvey) -> ViewObject:
 
 
 def hold_object(name: str, hold: LegalHold) -> ViewObject:
-    """Of a subject it says only that it is one."""
+    """Return the API view of a legal hold. It does not identify the data subject."""
     return {
         "name": name,
         "kind": "subject" if hold.subject else "workflow" if hold.workflow else "execution",
@@ -93,7 +93,7 @@ def hold_object(name: str, hold: LegalHold) -> ViewObject:
 
 
 def scrub_object(state: State, now: float, failures: ScrubFailures) -> ViewObject:
-    """The last one."""
+    """Return the API view of the latest scrub."""
     scrub = SCRUBS.of(state).last
     return {
         "number": scrub.number,

@@ -1,12 +1,13 @@
-"""A person's data: where it is, who has seen it, and a copy to hand out.
+"""Data subject requests: find a person's data, list who has read it, and export a copy.
 
-    traces.py     at the leader: the executions and kept values that a subject's rows lead to, and whose a row is
-    holdings.py   at the leader: every value of an execution, with its place, as it is stored
-    questions.py  both in bounded pages; reading.py goes through these at the node that was asked
-    unmarked.py   the search for a subject, and the check by the forms of forms.py
-    export.py     what is handed out, by sifting.py; document.py and pages.py write it, archive.py packs it
+    locations.py         on the leader: finds a subject's executions and key-value entries; read this first
+    execution_values.py  on the leader: lists every value of an execution, as it is stored
+    queries.py           serves both in bounded pages; reader.py fetches these on the node that got the request
+    unclassified.py      searches unclassified values for a subject, or for the patterns in pii_patterns.py
+    export.py            selects the exported values, using subject_filter.py
+    document.py          writes the export's files, with pages.py for HTML and archive.py for the ZIP
 
-Nothing here changes the state. The leader never hears a subject, only its digest.
+Nothing here changes the state. The leader receives only the digest of a data subject, never the identifier.
 """
 
 STABLE_ID = "people"

@@ -1,6 +1,6 @@
-"""/v1/data: find a person's data, hand it out, see who has read it, and look for what nobody has marked.
+"""Routes under /v1/data that find and export a person's data, list its readers, and detect unclassified PII.
 
-All are POSTs: a subject is in no address, and so in no log.
+All use POST, so that a data subject never appears in a URL, and therefore not in an access log.
 """
 
 from __future__ import annotations
@@ -53,9 +53,12 @@ TAG: Final = "people"
 TAG_ABOUT: Final = "A person's data: where it is, who has seen it, a copy to hand out"
 
 scans_max: Final = 4
-"""Exports, searches and checks at once on a node: each may have a payload in memory, some times over."""
+"""The maximum number of concurrent exports, searches and checks on a node.
+
+Each can hold several copies of a payload in memory.
+"""
 _ERROR_FLUSH_S: Final = 0.5
-"""Clients drop what they have not read when a connection breaks."""
+"""The time that a client gets to read an error. Clients discard unread data when the connection is reset."""
 _READ_ROWS: Final = 100
 _PROBLEMS: Final = (400, 408, 409, 413, 415, 429, 503)
 
@@ -64,7 +67,7 @@ RowCursor = Annotated[str, Meta(pattern=r"^[0-9a-f]{42}$(?!\n)")]
 
 
 class FindPersonBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/data/find`. A page has about `limit` items."""
+    """The person to find, for `POST /v1/data/find`. A page has about `limit` items."""
 
     subject: Subject
     limit: Annotated[int, Meta(ge=1, le=500)] = 100
@@ -72,22 +75,25 @@ class FindPersonBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PersonReadsBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/data/reads`."""
+    """The person whose data reads to list, for `POST /v1/data/reads`."""
 
     subject: Subject
     cursor: RowCursor | None = None
 
 
 class SearchPersonBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/data/search`."""
+    """The person to search for, for `POST /v1/data/search`."""
 
     subject: Subject
     cursor: Annotated[str, Meta(max_length=2000)] | None = None
 
 
 class ExportPersonBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/data/export`: of a `subject`, or what the audit log has of a `login`. `shared`: also values that are
-    about other people too. `workflow_id`: only of this one; "": kept values, and workflows without an id."""
+    """The data to export, for `POST /v1/data/export`: that of a `subject`, or the audit records of a `login`.
+
+    `shared` includes values that are about other people too. `workflow_id` limits the export to one workflow; ""
+    selects key-value entries and workflows without an id.
+    """
 
     subject: Subject | None = None
     login: Annotated[str, Meta(min_length=1, max_length=400)] | None = None
@@ -96,14 +102,14 @@ class ExportPersonBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class CheckDataBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/data/check`. `sample`: so many of the newest executions of each workflow."""
+    """Options for `POST /v1/data/check`. `sample` is the number of recent executions to check per workflow."""
 
     workflow_id: ShortText | None = None
     sample: Annotated[int, Meta(ge=1, le=500)] = 50
 
 
 def _lookup_route(path: str, name: str, response: str, body: type[Struct]) -> Route:
-    """A route that tells no values: nobody has to agree to it."""
+    """Declare a route that returns no values, and therefore never needs four-eyes approval."""
     return Route(
         f"POST /v1/data/{path}",
         name,
@@ -118,9 +124,9 @@ def _lookup_route(path: str, name: str, response: str, body: type[Struct]) -> Ro
 
 @_lookup_route("find", "findPerson", "PersonFound", FindPersonBody)
 async def find(call: Call) -> AnyReply:
-    """The executions and kept values that are marked as a person's, oldest first; the first page has the totals.
+    """List the executions and key-value entries that have classified data about a person, oldest first.
 
-    An execution whose sub-workflows are on several pages may be on each of them.
+    The first page includes the totals. An execution whose sub-workflows span several pages may appear on each of them.
     """
     fields, reader = await call.read(FindPersonBody), await _create_reader(call)
     digest = reader.digest(fields.subject)
@@ -137,7 +143,7 @@ async def find(call: Call) -> AnyReply:
 
 @_lookup_route("reads", "listPersonReads", "PersonReads", PersonReadsBody)
 async def reads(call: Call) -> AnyReply:
-    """Who has seen a person's data. A page has the reads of some executions, or none: go on while there is a cursor."""
+    """List who has read a person's data. A page can be empty, so continue while there is a cursor."""
     fields, reader = await call.read(PersonReadsBody), await _create_reader(call)
     page = await reader.page(reader.digest(fields.subject), bytes.fromhex(fields.cursor or ""), _READ_ROWS)
     locations = [each for each in page.items if not each.is_hidden]
@@ -156,7 +162,9 @@ async def reads(call: Call) -> AnyReply:
 
 @_lookup_route("search", "searchPerson", "PersonSearched", SearchPersonBody)
 async def search(call: Call) -> AnyReply:
-    """Where a subject stands in unmarked values. Each page looks at a part of them: go on while there is a cursor."""
+    """Search unclassified values for a person. Each page covers a part of them, so continue while there is
+    a cursor.
+    """
     fields = await call.read(SearchPersonBody)
     try:
         contains_subject = subject_matcher(fields.subject)
@@ -174,7 +182,7 @@ async def search(call: Call) -> AnyReply:
 
 @_lookup_route("check", "checkData", "DataChecked", CheckDataBody)
 async def check(call: Call) -> AnyReply:
-    """Unmarked places where recent values look like mail addresses, accounts, cards or national numbers."""
+    """Find recent unclassified values that look like email addresses, bank accounts, card numbers or national ids."""
     fields = await call.read(CheckDataBody)
     with call.server.singleton(_ScanLimiter).slot():
         return Reply(
@@ -185,7 +193,7 @@ async def check(call: Call) -> AnyReply:
 
 
 async def _body_for_approval(call: Call, body: bytes) -> bytes:
-    """What others agree to: an export for this person, of this extent, for this reason."""
+    """Return the request as approvers see it: the person's fingerprint, the scope of the export, and the reason."""
     fields, reader = reader_of(ExportPersonBody).decode(body), await _create_reader(call)
     await _prepare_export(call, reader, fields)
     summary = asdict(fields) | {"why": call.caller.reason or None}
@@ -208,9 +216,9 @@ async def _body_for_approval(call: Call, body: bytes) -> bytes:
     is_audited=True,
 )
 async def export(call: Call) -> AnyReply:
-    """A person's data as a ZIP: index.html to read, data.json with its schema.json, files and big values.
+    """Export a person's data as a ZIP file with index.html, data.json, schema.json, files and large values.
 
-    One that cannot be finished breaks off, and has no directory.
+    If the export fails midway, the download is aborted and the ZIP has no central directory.
     """
     fields, reader = await call.read(ExportPersonBody), await _create_reader(call)
     head, write = await _prepare_export(call, reader, fields)
@@ -218,9 +226,8 @@ async def export(call: Call) -> AnyReply:
     await anext(parts)
     headers = b'Content-Disposition: attachment; filename="export.zip"\r\n'
     reply = StreamReply(parts, content_type="application/zip", headers=headers)
-    if (
-        call.caller.carries
-    ):  # the server bounds only what needs no agreement; `Opening` still asks for each value
+    # The server sets these limits only for calls without an approval. `Opening` still authorizes each value.
+    if call.caller.carries:
         stall_s = call.node.settings.stall_timeout_s
         reply.set_limits(lambda: asyncio.sleep(0, result=True), every_s=stall_s, stall_timeout_s=stall_s)
     return reply
@@ -229,7 +236,7 @@ async def export(call: Call) -> AnyReply:
 async def _prepare_export(
     call: Call, reader: SubjectDataReader, fields: ExportPersonBody
 ) -> tuple[dict[str, Any], Callable[[ExportDocument], ByteStream]]:
-    """Whose export it is, and what writes it. Raises what refuses it."""
+    """Validate and authorize an export. Return its header, and the function that writes it."""
     if fields.subject is not None and fields.login is None:
         export_filter = SubjectExportFilter(reader.digest(fields.subject), fields.shared, fields.workflow_id)
         if subject_matcher(fields.subject)(call.caller.reason):
@@ -247,15 +254,15 @@ async def _prepare_export(
 
 
 def _fingerprint(digest: bytes) -> str:
-    """The one that an erasure of the same person shows."""
+    """Return the fingerprint of a digest, which matches that in an erasure of the same person."""
     return f"fingerprint:{digest.hex()}"
 
 
 async def _stream(
     call: Call, head: dict[str, Any], write: Callable[[ExportDocument], ByteStream]
 ) -> AsyncIterator[bytes]:
-    """Its first part is empty: what goes wrong before that is told by a status."""
-    caller = replace(call.caller, wants_masks=False, carries=0)  # this answer is kept nowhere
+    """Yield the archive. The first chunk is empty, so that errors before it can still set the HTTP status."""
+    caller = replace(call.caller, wants_masks=False, carries=0)  # this response is never stored
     with (
         call.server.singleton(_ScanLimiter).slot(),
         closing(ExportArchive(call.node.payloads.spool)) as archive,
@@ -287,7 +294,7 @@ async def _create_reader(call: Call) -> SubjectDataReader:
 
 
 class _ScanLimiter:
-    """Those that are under way."""
+    """Limits the number of exports, searches and checks that run at once."""
 
     def __init__(self) -> None:
         self._count = 0

@@ -1,4 +1,4 @@
-"""A ZIP as a stream. Its directory comes last, so one that breaks off is no archive."""
+"""Writes a ZIP file as a stream. The central directory comes last, so a truncated stream is not a valid ZIP."""
 
 from __future__ import annotations
 
@@ -20,27 +20,30 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from node.errors import StorageFull, TooLarge
 
 export_bytes_max: Final = 10 * 1000**3
-"""Unpacked."""
+"""The maximum uncompressed size of an export."""
 export_files_max: Final = 500_000
-"""The directory is in memory: some 500 bytes for each."""
-_FREE_BYTES_MIN: Final = 512 * 1024 * 1024  # an export must not take the last room of a voter
+"""The maximum number of files in an export. The directory takes about 500 bytes of memory for each."""
+_FREE_BYTES_MIN: Final = 512 * 1024 * 1024  # an export must not fill a voter's disk
 _CHUNK: Final = 256 * 1024
 _SAMPLE: Final = 32 * 1024
 
 
 def split_chunks(content: bytes) -> Iterator[bytes]:
-    """In pieces that are packed in a moment."""
+    """Split bytes into chunks that are quick to compress."""
     return (content[at : at + _CHUNK] for at in range(0, len(content), _CHUNK))
 
 
 def _is_compressed(beginning: bytes) -> bool:
-    """Scans and pictures are. Deflate gains nothing on them, and would take most of an export's time."""
+    """Return whether a file is already compressed, as scans and images are.
+
+    Deflate gains nothing on such files, and would take most of an export's time.
+    """
     sample = beginning[-_SAMPLE:]
     return len(sample) == _SAMPLE and len(zlib.compress(sample, 1)) > 0.97 * _SAMPLE
 
 
 class _OutputBuffer(io.RawIOBase):
-    """What was written since it was last taken."""
+    """Buffers written bytes until `take` collects them."""
 
     def __init__(self) -> None:
         self._written = bytearray()
@@ -50,7 +53,7 @@ class _OutputBuffer(io.RawIOBase):
         return len(content)
 
     def flush(self) -> None:
-        """Nothing waits for it, also when an archive that broke off is collected."""
+        """Do nothing, so that flushing also succeeds when an aborted archive is garbage-collected."""
 
     def take(self) -> bytes:
         written, self._written = self._written, bytearray()
@@ -58,8 +61,11 @@ class _OutputBuffer(io.RawIOBase):
 
 
 class ExportArchive:
-    """Files go out one after the other. One more grows beside them until the end: past some megabytes on the disk,
-    without a name, and under a key that only this object has."""
+    """Streams files into a ZIP one at a time, while one more file is spooled until the end.
+
+    Beyond a few megabytes, the spooled file moves to an unnamed file on disk. It is encrypted with a key that only this
+    object has.
+    """
 
     def __init__(self, spool: Path) -> None:
         self._output = _OutputBuffer()
@@ -68,15 +74,15 @@ class ExportArchive:
         self._spool = spool
         self._spooled_file = tempfile.SpooledTemporaryFile(16 * _CHUNK, dir=str(spool))  # noqa: SIM115 - see `close`
         self._pending = bytearray()
-        self._cipher = AESGCM(os.urandom(32))  # the nonce of a piece is its number
+        self._cipher = AESGCM(os.urandom(32))  # the nonce of a chunk is its number
         self._lengths: list[int] = []
 
     def close(self) -> None:
-        """Let go of the disk."""
+        """Delete the spooled file."""
         self._spooled_file.close()
 
     async def add(self, name: str, chunks: Iterable[bytes], *, is_huge: bool = False) -> AsyncIterator[bytes]:
-        """The bytes of one more file, whose chunks are made in a thread. Raises TooLarge."""
+        """Add a file and yield the resulting ZIP bytes. `chunks` is consumed in a thread. Raises TooLarge."""
         if len(self._zip.filelist) >= export_files_max:
             raise TooLarge(f"the export has more than {export_files_max} files (limit: export_files_max)")
         steps = self._compress(name, chunks, is_huge)
@@ -97,7 +103,7 @@ class ExportArchive:
                 yield self._output.take()
 
     async def write_spooled(self, content: bytes) -> None:
-        """More of the file that grows. Raises TooLarge, StorageFull."""
+        """Append to the spooled file. Raises TooLarge or StorageFull."""
         self._count(len(content))
         self._pending += content
         if len(self._pending) >= _CHUNK:
@@ -119,7 +125,7 @@ class ExportArchive:
             raise StorageFull(f"the export cannot be put together on this node: {error.strerror}") from None
 
     def add_spooled(self, name: str) -> AsyncIterator[bytes]:
-        """As `add`, of the file that has grown."""
+        """Add the spooled file to the archive, and yield the resulting ZIP bytes."""
         return self.add(name, self._read_spooled(), is_huge=self._size > zipfile.ZIP64_LIMIT // 2)
 
     def _read_spooled(self) -> Iterator[bytes]:
@@ -129,11 +135,11 @@ class ExportArchive:
             chunk = zlib.decompress(
                 self._cipher.decrypt(number.to_bytes(12), self._spooled_file.read(length), None)
             )
-            self._size -= len(chunk)  # it is counted again
+            self._size -= len(chunk)  # `add` counts it again
             yield chunk
 
     async def finish(self) -> bytes:
-        """What makes it whole."""
+        """Return the last bytes of the ZIP, with its central directory."""
         await asyncio.to_thread(self._zip.close)
         return self._output.take()
 

@@ -1,4 +1,4 @@
-"""The files of an export, written as its values come: data.json, the pages to read, and what is too big for both."""
+"""Writes the files of an export as its values arrive: data.json, HTML pages, and files for large values."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from node.values.references import VALUE_INLINE_MAX, elements, text_of_element
 ByteStream = AsyncIterator[bytes]
 
 page_chars_max: Final = 500_000
-"""Then the next page begins: a browser does not show one of gigabytes."""
+"""The size at which a new HTML page starts, because browsers cannot display huge pages."""
 _UNSAFE: Final = re.compile(r"[^\w.-]+")
 _SAFE_FILE_NAME: Final = re.compile(
     r".*\.(pdf|png|jpe?g|gif|webp|tiff?|heic|txt|csv|json|docx|xlsx|od[ts]|zip|mp[34]|bin)", re.I
@@ -32,16 +32,16 @@ _encode: Final = msgspec_json.encode
 
 
 class ExportDocument:
-    """Whoever has added something takes `files` before much more."""
+    """Builds the files of one export. Callers must drain `flush_files` regularly, to limit memory use."""
 
     def __init__(self, archive: ExportArchive, head: dict[str, Any]) -> None:
-        """`head`: whose it is, by `subject` or `login`, and when it was made."""
+        """Start a document. `head` has the `subject` or `login`, and the creation time."""
         self._archive = archive
         self._head = {"format": FORMAT} | head
         self._separator = _encode(self._head)[:-1] + (b',"records":[' if "login" in head else b',"entries":[')
-        """What data.json needs before its next element."""
+        """The bytes that data.json needs before its next element."""
         self._entry: dict[str, Any] | None = None
-        self._omitted: Counter[tuple[str, str]] = Counter()  # of that entry
+        self._omitted: Counter[tuple[str, str]] = Counter()  # in the current entry
         self._counts = {"values": 0, "files": 0, "left_out": 0, "records": 0}
         self._files: list[tuple[str, Iterable[bytes]]] = [
             ("schema.json", [msgspec_json.format(_encode(EXPORT))])
@@ -52,14 +52,14 @@ class ExportDocument:
         self._pages = 0
 
     async def start_entry(self, entry: dict[str, Any]) -> None:
-        """An execution or a kept value."""
+        """Start the entry for an execution or a key-value entry."""
         await self._end_entry()
         self._append_html(pages.render_entry(entry))
         self._entry = entry
         await self._write(_encode(entry)[:-1], then=b',"values":[')
 
     async def add_value(self, piece: LocatedValue) -> None:
-        """To the last entry; it is opened."""
+        """Add a decrypted value to the current entry."""
         text, shown = await process_value(self._render, piece.value)
         fields = {"place": piece.place, "name": piece.name, "path": piece.path, "value": Raw(text)}
         await self._write(_encode(fields | ({"at": time_text(piece.at)} if piece.at else {})))
@@ -67,18 +67,20 @@ class ExportDocument:
         self._counts["values"] += 1
 
     def record_omission(self, place: str, name: str) -> None:
-        """The last entry has a value there that is about others too."""
+        """Record that a value of the current entry is omitted because it is about other people too."""
         self._omitted[place, name] += 1
         self._counts["left_out"] += 1
 
     async def add_record(self, record: bytes) -> None:
-        """Of the audit log."""
+        """Add an audit record."""
         await self._write(record)
         self._append_html(pages.render_record(msgspec_json.decode(record)))
         self._counts["records"] += 1
 
     def as_file(self, value: bytes) -> bytes:
-        """What stands for an opened value, which becomes a file unless it is small."""
+        """Move a large decrypted value, and any files in it, to separate files. Return the value that
+        refers to them.
+        """
         value = self._extract_files(value)
         if len(value) <= VALUE_INLINE_MAX:
             return value
@@ -87,14 +89,14 @@ class ExportDocument:
         return self._add_file("value.json", iter_json(value), {"holds": "json"})
 
     async def flush_files(self) -> ByteStream:
-        """The bytes of those that are ready."""
+        """Add the pending files to the archive, and yield the resulting bytes."""
         ready, self._files = self._files, []
         for name, chunks in ready:
             async for part in self._archive.add(name, chunks):
                 yield part
 
     async def finish(self, about: dict[str, Any]) -> ByteStream:
-        """The rest of the archive, with what is said of the whole."""
+        """Yield the rest of the archive, with `about` as the summary of the export."""
         await self._end_entry()
         self._end_page(is_last=True)
         about = about | {"counts": self._counts}
@@ -132,7 +134,7 @@ class ExportDocument:
     def _add_file(self, name: str, chunks: Iterable[bytes], about: dict[str, Any]) -> bytes:
         self._counts["files"] += 1
         name = _UNSAFE.sub("_", name)[-50:]
-        # a click must not run what somebody has uploaded
+        # clicking an uploaded file must not execute it
         path = f"files/{self._counts['files']}-{name}{'' if _SAFE_FILE_NAME.fullmatch(name) else '.bin'}"
         self._files.append((path, chunks))
         return codec.encode({"$file": path} | about)

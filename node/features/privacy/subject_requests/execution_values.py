@@ -1,6 +1,6 @@
-"""Every value that an execution holds, with its place. Values stay as they are stored: sealed, marked, cut out.
+"""Lists every value of an execution with its place. Values stay as stored: encrypted, classified or offloaded.
 
-Errors and other texts are made values too, so that nothing is opened before somebody has decided whose it is.
+Errors and other texts are wrapped as values too, so that nothing is decrypted before its data subject is known.
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ PLACES: Final = {
     "kept": "kept value",
     "call": "body of call",
 }
-"""Each with how people call it, before its name."""
+"""The places where a value can be, each with the label that is shown before its name."""
 _ITEMS_PER_VALUE: Final = 100
 
 
 class LocatedValue(Struct, frozen=True, array_like=True, gc=False):
-    """One value. `name`: of the input, step or signal; `path`: its place in the loops around."""
+    """A value and its place. `name` is that of the input, step or signal, and `path` is its loop path."""
 
     place: str
     name: str
@@ -60,8 +60,11 @@ class LocatedValue(Struct, frozen=True, array_like=True, gc=False):
 
 
 class ExecutionValues(Struct, frozen=True, array_like=True):
-    """An execution with its values, or with some of them: those of a big one come in several. No `status`: it is gone,
-    or hidden from the caller. `has_unnamed`: its items are to name people, and none has yet."""
+    """An execution with its values. The values of a large execution are split over several of these.
+
+    An empty `status` means that the execution is gone or hidden from the caller. `has_unnamed` means that its loop
+    items declare data subjects, but none has been recorded yet.
+    """
 
     id: str
     is_hidden: bool = False
@@ -74,34 +77,34 @@ class ExecutionValues(Struct, frozen=True, array_like=True):
 
 
 class KvEntryLike(Protocol):
-    """What is read here of a value of /v1/kv."""
+    """The fields of a key-value entry that this feature reads."""
 
     value: bytes
     changed_at: float
 
 
 class KvTableLike(Protocol):
-    """The same of their table."""
+    """The methods of the key-value table that this feature uses."""
 
     def get(self, name: tuple[str, str], /) -> KvEntryLike | None:
-        """By tenant and key."""
+        """Return the entry for a (tenant, key) pair, or None."""
         ...
 
     def page(
         self, tenant: str, *, prefix: str, after: str | None, limit: int
     ) -> list[tuple[str, KvEntryLike]]:
-        """In the order of keys."""
+        """Return one page of entries, sorted by key."""
         ...
 
 
 def kv_table(state: State) -> KvTableLike:
-    """The table of /v1/kv."""
+    """Return the table of the key-value store."""
     return cast(KvTableLike, state.more["kv"])
 
 
 @lru_cache(maxsize=32)
 def has_item_subjects(definition: bytes) -> bool:
-    """Does a loop of this canonical definition say whom its items are about?"""
+    """Return whether any loop in a canonical definition declares data subjects for its items."""
     steps: list[dict[str, Any]] = msgspec_json.decode(definition).get("nodes") or []
     return any(
         step.get("type") == "for_each" and (step.get("subject") or (step.get("data") or {}).get("subject"))
@@ -110,14 +113,14 @@ def has_item_subjects(definition: bytes) -> bool:
 
 
 def place_text(place: str, name: str) -> str:
-    """For people: `result of step "note"`."""
+    """Return a readable label for a place, such as `result of step "note"`."""
     return f'{PLACES[place]} "{name}"' if name else PLACES[place].partition(" of ")[0]
 
 
 def located_values_of(
     x: Execution, plan: ControlPlan, dead_letters: Iterable[DeadLetter]
 ) -> Iterator[LocatedValue]:
-    """In an order that stays while the execution does not change."""
+    """Yield all values of an execution, in an order that is stable while the execution does not change."""
     if x.context is not None:
         fields = fields_of(x.context)
         for key, value in [(text_element(""), x.context)] if fields is None else fields:

@@ -1,7 +1,7 @@
-"""What is handed out: a person's values, or a login's records of the audit log.
+"""Exports the values of a person, or the audit records of a login.
 
-Values are sifted while they are still sealed, so those of other people are never opened. The rest goes through the
-node's `Opening`, many at a time: each such call waits for the record of the read.
+Values are filtered while they are still encrypted, so other people's values are never decrypted. The rest goes through
+the node's `Opening` in batches, because each call waits until the read is audited.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ from node.values.classified_format import key_scopes_in
 from node.values.references import find_references, replace_references, text_element
 
 opened_bytes_max: Final = 1024 * 1024
-"""Then what waits is opened and written."""
+"""The size at which the pending values are decrypted and written."""
 _LOGS_AT_ONCE: Final = 25
 _EXPIRED_PLACEHOLDER: Final = text_element("[no longer kept]")
 
 
 class SubjectExportFilter(NamedTuple):
-    """Whose data; also what is about others too; only of one workflow."""
+    """The scope of an export: the data subject, whether to include shared data, and optionally one workflow."""
 
     digest: bytes
     shared: bool
@@ -59,18 +59,18 @@ class _Omission(NamedTuple):
 
 
 class PersonExport:
-    """One export: `check`, and then `parts`."""
+    """One export of a person's data. Call `authorize`, and then `stream`."""
 
     def __init__(self, reader: SubjectDataReader, export_filter: SubjectExportFilter) -> None:
         self._reader = reader
         self._node = reader.node
         self._filter = export_filter
-        self._pending: list[dict[str, Any] | LocatedValue | _Omission] = []  # an object begins an entry
+        self._pending: list[dict[str, Any] | LocatedValue | _Omission] = []  # a dict starts an entry
         self._pending_bytes = 0
-        self._rows: dict[bytes, bool] = {}  # met in the present entry -> whether its values are handed out
+        self._rows: dict[bytes, bool] = {}  # key row in the current entry -> whether it is exported
 
     async def authorize(self) -> None:
-        """Raises Forbidden and RequestInvalid where the caller would get masks."""
+        """Raise Forbidden or RequestInvalid if any value would be masked for the caller."""
         totals = DataLocationTotals()
         async for locations in self._locations():
             totals.add(locations)
@@ -78,7 +78,7 @@ class PersonExport:
             await self._node.call_leader(AuthorizeExport(sorted(totals.classes), totals.counts["barred"] > 0))
 
     async def stream(self, document: ExportDocument) -> ByteStream:
-        """The bytes of the archive."""
+        """Yield the bytes of the archive."""
         totals = DataLocationTotals()
         async for locations in self._locations():
             totals.add(locations)
@@ -108,7 +108,7 @@ class PersonExport:
     async def _pieces(
         self, locations: list[DataLocation]
     ) -> AsyncIterator[tuple[DataLocation, LocatedValue]]:
-        """Begins an entry for each trace, and gives its pieces."""
+        """Start an entry for each location, and yield its values."""
         executions = [each for each in locations if each.execution]
         for at in range(0, len(executions), _LOGS_AT_ONCE):
             batch = executions[at : at + _LOGS_AT_ONCE]
@@ -154,7 +154,7 @@ class PersonExport:
         )
 
     async def _export_whole(self, document: ExportDocument, piece: LocatedValue) -> ByteStream:
-        """Each payload becomes a file by itself: a value may name thousands."""
+        """Export a whole value. Each payload becomes a separate file, because a value may refer to thousands."""
         names = {}
         for reference in find_references(piece.value):
             names[reference] = _EXPIRED_PLACEHOLDER
@@ -169,7 +169,7 @@ class PersonExport:
             yield part
 
     async def _export_own_parts(self, document: ExportDocument, piece: LocatedValue) -> ByteStream:
-        """Of what is about several people: only what is marked as this one's."""
+        """Export only this person's classified parts of a value that is about several people."""
         for reference in [None, *find_references(piece.value)]:
             stored = piece.value if reference is None else await self._reader.payload(reference)
             value = await self._reader.decrypt_at_rest(stored or _EXPIRED_PLACEHOLDER)
@@ -189,7 +189,7 @@ class PersonExport:
         )
 
     async def _exportable_rows(self, value: bytes) -> set[bytes]:
-        """Those whose values are handed out."""
+        """Return the key rows in a value whose data may be exported."""
         key_scopes = await process_value(key_scopes_in, value)
         unknown = list({key_scope.row for key_scope in key_scopes if key_scope.row not in self._rows})
         for at in range(0, len(unknown), rows_per_query_max):
@@ -233,7 +233,7 @@ class PersonExport:
 
 
 def _body_of(stored: bytes) -> bytes:
-    """Of a call as it is kept: its JSON as a value, else its bytes; with the headers of an event's attributes."""
+    """Return the stored body of a change request as parsed JSON, or else as bytes, with any CloudEvents headers."""
     call: Any = codec.decode(stored)
     body, headers = call if isinstance(call, list) else (call, [])
     with suppress(TypeError, ValueError, OverflowError, RecursionError, codec.CodecError):
@@ -245,7 +245,7 @@ def _body_of(stored: bytes) -> bytes:
 async def stream_login_export(
     reader: SubjectDataReader, query: GetLoginRecords, page: LoginRecordPage, document: ExportDocument
 ) -> ByteStream:
-    """The bytes of the archive of a login; `page` is the answer to the question."""
+    """Yield the archive with the audit records of a login. `page` is the result of `query`."""
     while True:
         for record in page.items:
             await document.add_record(record)

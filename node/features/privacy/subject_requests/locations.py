@@ -1,4 +1,4 @@
-"""From the digest of a subject to where its data is, by the rows of keys alone. Nothing is opened."""
+"""Finds where a data subject's data is, from the subject's digest and the key rows. Nothing is decrypted."""
 
 from __future__ import annotations
 
@@ -24,14 +24,17 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 rows_per_query_max: Final = 250
-"""Of one question: some 5 ms of the leader's loop."""
+"""The maximum number of key rows in one query, which takes about 5 ms of the leader's event loop."""
 
 Ownership = Literal["own", "shared", "other"]
 Presence = Literal["live", "ended", "in_backups"]
 
 
 class DataLocation(Struct, array_like=True, gc=False):
-    """An execution, a kept value or a waiting call with data of the person. Of a hidden one only the row is told."""
+    """An execution, key-value entry or change request that has data about the person.
+
+    If it is hidden from the caller, only `row` and `is_hidden` are set.
+    """
 
     row: Plain
     is_hidden: bool = False
@@ -39,32 +42,34 @@ class DataLocation(Struct, array_like=True, gc=False):
     kept: str = ""
     workflow: str = ""
     presence: Presence = "in_backups"
-    since: float = 0.0  # of what is in backups only: its end
-    classes: dict[str, float] = {}  # -> until when it is kept; 0: no time is set, or none runs yet
+    since: float = 0.0  # the start time, or the end time if it is only in backups
+    # data class -> expiry time; 0 if no retention period is set or has started
+    classes: dict[str, float] = {}
     erased: dict[str, int] = {}
     hosts: tuple[str, ...] = ()
     letters: int = 0
     is_shared: bool = False
     is_barred: bool = False
-    is_call: bool = False  # `kept` is the id of a call that waits for an agreement
+    is_call: bool = False  # `kept` is the id of a change request
 
     @property
     def kind(self) -> str:
-        """As the API tells it."""
+        """The kind of location, as the API names it."""
         return "execution" if self.execution else "call" if self.is_call else "kept_value"
 
 
 def ownership_of(rows: KeyRows, id: bytes, digest: bytes) -> Ownership:
-    """To the person with this digest.
+    """Return whether a key row is about the person with this digest, about others, or shared.
 
-    What only has the person's item or sub-workflow in it may have anybody else too. And items and sub-workflows have
-    the subjects of what is around them: those of a batch are not its sender's own.
+    An execution that only contains the person's loop item or sub-workflow may contain anyone else's data too. Items and
+    sub-workflows also inherit the subjects of their enclosing execution, so the items of a batch do not count as its
+    sender's own data.
     """
     row = rows.get(id)
     if row is None:
         return "other"
     if digest not in split_digests(row.subjects):
-        is_batch = len(id) == ROW_BYTES and bool(row.inner)  # which names only some of its people
+        is_batch = len(id) == ROW_BYTES and bool(row.inner)  # a batch lists only some of its people
         return "shared" if is_batch or digest in split_digests(row.inner) else "other"
     enclosing = [(id, row)]
     for each_id, each in enclosing:
@@ -73,18 +78,20 @@ def ownership_of(rows: KeyRows, id: bytes, digest: bytes) -> Ownership:
                 return "shared"
             enclosing += [(fed, found) for fed in each.feeds if (found := rows.get(fed)) is not None]
         elif each.erased and not each.subjects and row.subjects != digest:
-            return "shared"  # nobody can tell any more which of its subjects came from there
+            return "shared"  # it is no longer known which subjects came from the erased row
     return "own"
 
 
 def _has_items_about_others(rows: KeyRows, id: bytes, row: KeyRow) -> bool:
-    """Has an execution items with subjects that it has not? One recipient is no more the sender than two are. The row
-    is not shared, so it has few rows of items."""
+    """Return whether an execution has loop items whose data subjects differ from its own.
+
+    Even a single recipient is a different person from the sender. The row is not shared, so it has few item rows.
+    """
     return len(id) == ROW_BYTES and any(item.subjects != row.subjects for _, item in rows.items(id))
 
 
 def change_request_of(state: State, id: bytes, row: KeyRow) -> ChangeRequest | None:
-    """The call whose body is sealed under this row."""
+    """Return the change request whose body is encrypted under this key row, or None."""
     number = row.kept.removeprefix("rq-")
     is_number = number.isascii() and number.isdigit()
     request = state.requests.get((row.tenant, int(number))) if is_number else None
@@ -98,7 +105,11 @@ def _workflow_of_request(request: ChangeRequest) -> str:
 
 
 def _may_have_others(state: State, tenant: str, request: ChangeRequest) -> bool:
-    """A call has the subjects of its inputs, and none of their items. Events and what is sent along may be anything."""
+    """Return whether a change request may contain data about other people.
+
+    It records the subjects of its inputs, but not those of loop items. Events and inline workflows may contain
+    anything.
+    """
     if request.operation == "putValue":
         return False
     workflow = state.workflows.get(key_of(tenant, _workflow_of_request(request)))
@@ -109,20 +120,24 @@ def _may_have_others(state: State, tenant: str, request: ChangeRequest) -> bool:
 
 
 def may_read(leader: Coordinator, workflow_id: str | None) -> bool:
-    """May the caller read the executions of a workflow? None: kept values."""
+    """Return whether the caller may read the executions of a workflow, or the key-value store if it is None."""
     return leader.authorizer.may(Permission.READ, TENANT if workflow_id is None else workflow_of(workflow_id))
 
 
 async def find_locations(
     leader: Coordinator, tenant: str, digest: bytes, after: bytes, limit: int
 ) -> tuple[list[DataLocation], bytes | None]:
-    """What up to `limit` rows behind `after` lead to, oldest first, and where to go on. Raises Unavailable."""
+    """Return the locations for up to `limit` key rows after `after`, oldest first, and the next cursor.
+
+    Raises Unavailable.
+    """
     rows, limit = leader.state.key_rows, min(limit, rows_per_query_max)
     ids = rows.ids_for_subject(digest, after=after, limit=limit)
     named = {id[:ROW_BYTES] for id in ids}
     locations: dict[bytes, DataLocation] = {}
     pending, seen = ids[::-1], set[bytes]()
-    while pending:  # as `KeyRows.reached`, in turns: a batch may feed any number of sub-workflows
+    # Like `KeyRows.reachable_from`, but yields to the event loop: a batch may feed any number of sub-workflows.
+    while pending:
         id = pending.pop()
         row = rows.get(id) if id not in seen else None
         owner = row if row is None or len(id) == ROW_BYTES else rows.owner(id)
@@ -144,7 +159,7 @@ async def find_locations(
 
 
 def _last_row_id(id: bytes) -> bytes:
-    """Where the rows of its execution end."""
+    """Return the highest row id that can belong to the same execution."""
     return id[:ROW_BYTES] + LAST[ROW_BYTES:]
 
 
@@ -203,6 +218,6 @@ async def _look_in_history(leader: Coordinator, locations: list[DataLocation]) -
 
 
 def require_complete_history(leader: Coordinator) -> None:
-    """Raises Unavailable where an answer would lack executions without saying so."""
+    """Raise Unavailable while the leader's history is incomplete, so that no response silently omits executions."""
     if not leader.history_complete:
         raise Unavailable("the leader copies the history from another node; ask again in a moment")

@@ -1,4 +1,4 @@
-"""An export for people to read: HTML without scripts, which asks nothing of any host. Every text is escaped here."""
+"""The HTML pages of an export. They have no scripts and load no external resources. All text is escaped here."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ nav{margin-top:2rem}
 
 
 def page_file_name(page: int) -> str:
-    """Of its file; they count from 1."""
+    """Return the file name of a page. Pages are numbered from 1."""
     return "index.html" if page == 1 else f"page-{page}.html"
 
 
 def render_index(summary: Mapping[str, Any], body: str, pages: int) -> str:
-    """The first page."""
+    """Render the first page, which has the summary."""
     is_login = "login" in summary
     title = f"Records of {summary['login']}" if is_login else f"Data about {summary['subject']}"
     facts = {"Records, newest first": str(summary["counts"]["records"])} if is_login else _facts(summary)
@@ -48,13 +48,13 @@ def render_index(summary: Mapping[str, Any], body: str, pages: int) -> str:
 
 
 def render_later_page(page: int, body: str, *, is_last: bool) -> str:
-    """Any other."""
+    """Render a page other than the first."""
     following = "" if is_last else f' · <a href="{page_file_name(page + 1)}">Next page</a>'
     return _page(f"Page {page}", f'{body}<nav><a href="index.html">First page</a>{following}</nav>')
 
 
 def render_entry(fields: Mapping[str, Any]) -> str:
-    """The heading of an execution or a kept value."""
+    """Render the heading of an execution, a key-value entry or a change request."""
     titles = {"kept_value": "Kept value", "call": "Request that waits for an agreement"}
     title = titles.get(fields["kind"]) or fields["workflow_id"] or "Process"
     notes = [
@@ -70,18 +70,18 @@ def render_entry(fields: Mapping[str, Any]) -> str:
 
 
 def render_value(piece: LocatedValue, html: str) -> str:
-    """A line for a value, as `shown` gives it."""
+    """Render the row for a value, given the `html` from `render_json`."""
     return _row(place_text(piece.place, piece.name), html)
 
 
 def render_omissions(places: Iterable[tuple[str, str]]) -> str:
-    """A line for what is not handed out."""
+    """Render the row that lists the omitted values."""
     named = ", ".join([place_text(*each) for each in places])
     return _row("left out", escape(f"What may be about other people too, in: {named}"))
 
 
 def render_record(fields: Mapping[str, Any]) -> str:
-    """A line for a record of the audit log."""
+    """Render the row for an audit record."""
     return _row(
         _format_time(time_text(fields["at"] / 1000)),
         render_json({name: each for name, each in fields.items() if name not in ("at", "salt", "number")}),
@@ -89,7 +89,7 @@ def render_record(fields: Mapping[str, Any]) -> str:
 
 
 def render_json(found: Any) -> str:
-    """A value of JSON."""
+    """Render a JSON value as HTML."""
     if found is None or found in ("", [], {}):
         return '<span class="quiet">empty</span>'
     if isinstance(found, bool):

@@ -1,7 +1,7 @@
-"""What personal data looks like in a text: one subject, or anybody's address, account, card or national number.
+"""Detects personal data in text: a given subject, or any email address, bank account, card or national id.
 
-One in ten of all numbers has a right check digit. So a number of digits alone counts only where a word beside it says
-what it is, or where more of those in one place are right than chance explains (`Evidence`).
+One in ten random numbers has a valid check digit. A plain number therefore counts only if a nearby keyword identifies
+it, or if more numbers in one place are valid than chance explains (`PiiEvidence`).
 """
 
 from __future__ import annotations
@@ -18,20 +18,22 @@ from node.values.data_subjects import normalize_subject
 
 _CHANCE: Final = 0.1
 _FALSE_POSITIVE_RATE: Final = 2e-6
-"""For one place and form: six right ones of six are enough."""
+"""The accepted probability of a false positive for one place and pattern. Six valid numbers out of six suffice."""
 _TRIED_MAX: Final = 200
-"""Different numbers of one place and form that count."""
+"""The maximum number of distinct numbers that count for one place and pattern."""
 _NEAR_CHARS: Final = 30
 
 
 def subject_matcher(subject: str) -> Callable[[str], bool]:
-    """Tells whether a text has the subject, however it is written, and not as a part of a longer one. Raises
-    SubjectInvalid."""
+    """Return a function that checks whether a text contains the subject. Raises SubjectInvalid.
+
+    It ignores case and spacing, and does not match a part of a longer identifier.
+    """
     kind, name = normalize_subject(subject)
     if kind == b"m":
         pattern = rf"(?<![\w+-])(?<!\w\.){re.escape(name).replace('@', '(?:@|%40)')}(?![\w-]|\.\w)"
     elif kind == b"t":
-        # scripts without spaces have no ends of words
+        # writing systems without spaces have no word boundaries
         pattern = r"(?<![a-z0-9ß-ɏ])" + r"\s+".join(map(re.escape, name.split())) + r"(?![a-z0-9ß-ɏ])"
     else:
         pattern = rf"(?<![a-z0-9])(?<![0-9]\.){' ?'.join(map(re.escape, name))}(?![a-z0-9]|\.[0-9])"
@@ -40,7 +42,11 @@ def subject_matcher(subject: str) -> Callable[[str], bool]:
 
 
 class PiiPattern(NamedTuple):
-    """`module`: of python-stdnum, which checks it. `words`: that say what it is; "": its form leaves no doubt."""
+    """One kind of personal identifier.
+
+    `module` is the python-stdnum module that validates it. `words` are the keywords that identify it, or "" if the
+    format is unambiguous.
+    """
 
     name: str
     data_class: str
@@ -91,7 +97,7 @@ _WORDS: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 
 
 class PiiMatch(NamedTuple):
-    """Something of a form."""
+    """A string that matches a pattern, with the result of its validation."""
 
     pattern: PiiPattern
     text: str
@@ -100,7 +106,7 @@ class PiiMatch(NamedTuple):
 
 
 def find_pii(field: str, text: str) -> Iterator[PiiMatch]:
-    """In a text under this name."""
+    """Yield the possible personal identifiers in a text. The `field` name is searched for keywords too."""
     if "@" in text and any(found[1].lower() not in _FILE_EXTENSIONS for found in _MAIL.finditer(text)):
         yield PiiMatch(EMAIL_PATTERN, "", is_valid=True, is_certain=True)
     if len(text) < 9 or not _DIGITS.search(text):
@@ -119,7 +125,7 @@ def _has_keyword(pii_pattern: PiiPattern, context: str) -> bool:
 
 @cache
 def _load_validators() -> list[tuple[PiiPattern, re.Pattern[str], Callable[[str], bool]]]:
-    """Not above: only this needs python-stdnum."""
+    """Compile the patterns and import their validators lazily, because nothing else needs python-stdnum."""
     return [
         (
             pii_pattern,
@@ -131,21 +137,21 @@ def _load_validators() -> list[tuple[PiiPattern, re.Pattern[str], Callable[[str]
 
 
 class PiiEvidence:
-    """Of one form in one place."""
+    """Collects the matches of one pattern in one place."""
 
     def __init__(self) -> None:
         self._tried: dict[str, bool] = {}
         self._is_certain = False
 
     def add(self, match: PiiMatch) -> None:
-        """Equal numbers count once."""
+        """Add a match. Equal numbers count once."""
         self._is_certain |= match.is_certain
         if len(self._tried) < _TRIED_MAX:
             self._tried[match.text] = match.is_valid
 
     @property
     def is_enough(self) -> bool:
-        """To tell of it."""
+        """Whether the evidence is strong enough to report."""
         count, valid = len(self._tried), sum(self._tried.values())
         by_chance = (
             math.comb(count, n) * _CHANCE**n * (1 - _CHANCE) ** (count - n) for n in range(valid, count + 1)

@@ -1,4 +1,4 @@
-"""What the leader is asked about a person's data. Each answer is bounded, and has values only as they are stored."""
+"""Leader queries about a person's data. Responses are limited in size, and never contain decrypted values."""
 
 from __future__ import annotations
 
@@ -43,24 +43,27 @@ if TYPE_CHECKING:
     from node.language.messages import ControlPlan
 
 answer_bytes_max: Final = 4 * 1024 * 1024
-"""Of values in one answer, which has one at least."""
+"""The size limit for the values in one response. A response always has at least one value."""
 reads_max: Final = 1000
-"""That are told of one execution."""
-_VALUE_OVERHEAD_BYTES: Final = 500  # counted for each, so that tiny ones are bounded too
+"""The maximum number of reads that are reported for one execution."""
+_VALUE_OVERHEAD_BYTES: Final = 500  # added per value, which also limits the number of tiny ones
 _KV_PAGE_SIZE: Final = 100
 _RECORDS_PAGE_SIZE: Final = 2000
 _METHOD: Final = "engine.people"
 
 
 class DataLocationPage(Struct, frozen=True, array_like=True):
-    """`after` asks for what follows; None: nothing does. What several rows feed may be on several pages."""
+    """One page of data locations. `after` requests the next page, and is None at the end.
+
+    A location that several key rows feed may appear on several pages.
+    """
 
     items: list[DataLocation]
     after: Plain | None
 
 
 class GetDataLocations(Query[DataLocationPage], frozen=True, tag=1):
-    """See `traces_of`."""
+    """Returns one page of the locations of a data subject's data. See `find_locations`."""
 
     method = _METHOD
     asked_by = "any node"
@@ -75,7 +78,7 @@ class GetDataLocations(Query[DataLocationPage], frozen=True, tag=1):
 
 
 class GetRowOwnership(Query[list[Ownership]], frozen=True, tag=2):
-    """Of each row."""
+    """Returns, for each key row, whether it is about the data subject, about others, or both."""
 
     method = _METHOD
     asked_by = "any node"
@@ -87,14 +90,17 @@ class GetRowOwnership(Query[list[Ownership]], frozen=True, tag=2):
 
 
 class ExecutionValuesPage(Struct, frozen=True, array_like=True):
-    """Of the first executions that were asked for. `skip`: the last one has more pieces than so many; 0: it has not."""
+    """The values of the first few requested executions.
+
+    If the last one is incomplete, `skip` is the number of its values returned so far. Otherwise it is 0.
+    """
 
     items: list[ExecutionValues]
     skip: int = 0
 
 
 class GetExecutionValues(Query[ExecutionValuesPage], frozen=True, tag=3):
-    """The values of these executions, but for the first `skip` pieces of the first one."""
+    """Returns the values of these executions, except the first `skip` values of the first one."""
 
     method = _METHOD
     asked_by = "any node"
@@ -105,11 +111,11 @@ class GetExecutionValues(Query[ExecutionValuesPage], frozen=True, tag=3):
         found: list[ExecutionValues] = []
         size = 0
         for id in self.ids:
-            if size >= answer_bytes_max // 4:  # so that few are cut in two
+            if size >= answer_bytes_max // 4:  # so that few executions span two pages
                 break
             await asyncio.sleep(0)
             try:
-                with acting_as(None):  # rules about `data:manage` say nothing of workflows
+                with acting_as(None):  # policies for `data:manage` do not refer to workflows
                     x, plan = await leader.live_or_ended(id)
             except NotFound:
                 found.append(ExecutionValues(id))
@@ -120,7 +126,7 @@ class GetExecutionValues(Query[ExecutionValuesPage], frozen=True, tag=3):
             skip = 0 if found else self.skip
             pieces: list[LocatedValue] = []
             status, has_unnamed = x.status or "running", await _has_unrecorded_subjects(leader, x, plan)
-            if x.plan != plan.hash:  # it has migrated meanwhile
+            if x.plan != plan.hash:  # it was migrated meanwhile
                 plan = leader.state.definitions[x.plan].plan
             found.append(
                 ExecutionValues(
@@ -143,7 +149,7 @@ async def _has_unrecorded_subjects(leader: Coordinator, x: Execution, plan: Cont
 
 
 class ListExecutionIds(Query[tuple[list[tuple[str, str]], str | None]], frozen=True, tag=4):
-    """(id, workflow) of the tenant's executions, newest first, hidden ones too; and where to go on."""
+    """Returns a page of (execution id, workflow) pairs and a cursor, newest first, including hidden executions."""
 
     method = _METHOD
     asked_by = "any node"
@@ -160,7 +166,7 @@ class ListExecutionIds(Query[tuple[list[tuple[str, str]], str | None]], frozen=T
 
 
 class GetKvValues(Query[list[LocatedValue]], frozen=True, tag=5):
-    """Some kept values behind a key. None for a caller who may read none."""
+    """Returns the key-value entries after a key, or an empty list if the caller may not read them."""
 
     method = _METHOD
     asked_by = "any node"
@@ -175,7 +181,10 @@ class GetKvValues(Query[list[LocatedValue]], frozen=True, tag=5):
 
 
 class GetValueByKeyRow(Query[list[LocatedValue]], frozen=True, tag=9):
-    """The kept value or waiting call that a trace has led to. By its row: the key may be another person's by now."""
+    """Returns the key-value entry or the change request body that belongs to a key row.
+
+    The lookup uses the row, because the entry's key may hold another person's data by now.
+    """
 
     method = _METHOD
     asked_by = "any node"
@@ -192,14 +201,18 @@ class GetValueByKeyRow(Query[list[LocatedValue]], frozen=True, tag=9):
 
 
 class RetentionPeriods(Struct, frozen=True, array_like=True):
-    """How long things are kept after the end of an execution: its history, and each class with what is said of it."""
+    """The retention period of the history, and the retention period and description of each data class."""
 
     history_s: float
     classes: dict[str, tuple[float | None, str]]
 
 
 class AuthorizeExport(Query[RetentionPeriods], frozen=True, tag=6):
-    """Raises Forbidden where the caller would get masks for these classes, or for what is barred."""
+    """Checks that the caller may read these data classes, and returns their retention periods.
+
+    Raises Forbidden if any class, or data that only a legal hold retains, would be masked. Raises RequestInvalid if a
+    required reason is missing.
+    """
 
     method = _METHOD
     asked_by = "any node"
@@ -210,9 +223,8 @@ class AuthorizeExport(Query[RetentionPeriods], frozen=True, tag=6):
         caller = current_caller()
 
         def may(permission: Permission, thing: PolicyResource) -> bool:
-            with acting_as(
-                caller and replace(caller, agreed=())
-            ):  # as `unlock` judges: no agreement opens a class
+            # as in `unlock`, an approval grants no access to a data class
+            with acting_as(caller and replace(caller, agreed=())):
                 return leader.authorizer.may(permission, thing)
 
         if forbidden := [
@@ -240,7 +252,10 @@ class AuthorizeExport(Query[RetentionPeriods], frozen=True, tag=6):
 
 
 class GetDataReads(Query[list[list[ClassifiedDataRead]]], frozen=True, tag=8):
-    """For the first of these rows, one at least: who has seen their values, newest first; up to `reads_max` and one."""
+    """Returns who has read the values of the first few key rows (at least one), newest first.
+
+    Each list has at most `reads_max` + 1 entries.
+    """
 
     method = _METHOD
     asked_by = "any node"
@@ -259,14 +274,14 @@ class GetDataReads(Query[list[list[ClassifiedDataRead]]], frozen=True, tag=8):
 
 
 class LoginRecordPage(Struct, frozen=True, array_like=True):
-    """Canonical texts, newest first. `below` asks for what follows; 0: nothing does."""
+    """Audit records in canonical form, newest first. `below` requests the next page, and is 0 at the end."""
 
     items: list[Plain]
     below: int
 
 
 class GetLoginRecords(Query[LoginRecordPage], frozen=True, tag=7):
-    """What the audit log has of a login, by any of its names. `of_tenant` None: in all."""
+    """Returns the audit records of a login, under any of its names. An `of_tenant` of None means all tenants."""
 
     method = _METHOD
     asked_by = "any node"
@@ -277,9 +292,8 @@ class GetLoginRecords(Query[LoginRecordPage], frozen=True, tag=7):
     async def execute(self, leader: Coordinator) -> LoginRecordPage:
         require_complete_history(leader)
         await leader.audit_log.head()
-        audit_filter = AuditRecordFilter(
-            tenant=self.of_tenant, who=self.login.rpartition(":")[2]
-        )  # in each of its names
+        # common to all its names
+        audit_filter = AuditRecordFilter(tenant=self.of_tenant, who=self.login.rpartition(":")[2])
         texts, more = await leader.audit_log.newest(audit_filter, below=self.below, limit=_RECORDS_PAGE_SIZE)
         callers = [record_of(text).who for text in texts]
         matching = {

@@ -1,4 +1,7 @@
-"""At the node that was asked: through the leader's pages, and from what is stored to what only marks still close."""
+"""Pages through the leader's results on the node that received the request.
+
+It loads payloads and removes encryption at rest. Classified values stay encrypted.
+"""
 
 from __future__ import annotations
 
@@ -32,18 +35,18 @@ _IN_LOOP_BYTES: Final = 8 * 1024
 
 
 async def process_value(work: Callable[[bytes], T], value: bytes) -> T:
-    """What is big is left to a thread."""
+    """Return `work(value)`, computed in a thread if the value is large."""
     return work(value) if len(value) <= _IN_LOOP_BYTES else await asyncio.to_thread(work, value)
 
 
 def is_masked(value: bytes) -> bool:
-    """As a whole, for who may see no class."""
+    """Return whether the whole value is masked for a reader who has access to no data class."""
     key_scope = key_scope_of(value)
     return key_scope is not None and bool(key_scope.classes)
 
 
 class SubjectDataReader:
-    """For one request."""
+    """Reads the data locations and values of one tenant, for one request."""
 
     def __init__(self, node: ApiDependencies, tenant: str) -> None:
         self.node: Final = node
@@ -52,13 +55,16 @@ class SubjectDataReader:
 
     @classmethod
     async def of(cls, node: ApiDependencies, tenant: str) -> Self:
-        """With the tenant's key of classes, if there is one. Raises Unavailable."""
+        """Create a reader, after fetching the tenant's class key if it has one. Raises Unavailable."""
         if not node.vault.has_class_key(tenant):
             await node.vault.catch_up(tenant)
         return cls(node, tenant)
 
     def digest(self, subject: str) -> bytes:
-        """b"": the tenant has never marked anything. Raises ApiError, KeyMissing."""
+        """Return the digest of a data subject, or b"" if the tenant has never classified any data.
+
+        Raises ApiError or `KeyMissing`.
+        """
         key = self.node.vault.class_key(self._tenant)
         try:
             digest = hash_subjects(key or b"", [subject])
@@ -69,7 +75,7 @@ class SubjectDataReader:
     async def page(
         self, digest: bytes, after: bytes = b"", limit: int = rows_per_query_max
     ) -> DataLocationPage:
-        """Of what is about a subject."""
+        """Return one page of the locations of a data subject's data."""
         return (
             await self.node.call_leader(GetDataLocations(digest, after, limit))
             if digest
@@ -79,7 +85,7 @@ class SubjectDataReader:
     async def locations(
         self, digest: bytes, first: DataLocationPage | None = None
     ) -> AsyncIterator[list[DataLocation]]:
-        """All pages, with each trace once."""
+        """Yield all pages of locations, without duplicates."""
         seen: set[bytes] = set()
         page = first or await self.page(digest)
         while True:
@@ -87,11 +93,11 @@ class SubjectDataReader:
             if page.after is None:
                 return
             seen.update([each.row for each in page.items])
-            await asyncio.sleep(0)  # on the leader a question need not wait for anything
+            await asyncio.sleep(0)  # on the leader, a query may never yield to the event loop
             page = await self.page(digest, page.after)
 
     async def execution_values(self, ids: list[str]) -> AsyncIterator[tuple[ExecutionValues, bool]]:
-        """In their order, each with whether it is the last one of its execution."""
+        """Yield the values of the executions in order, each batch with whether it is the last of its execution."""
         skip = 0
         while ids:
             page = await self.node.call_leader(GetExecutionValues(ids, skip))
@@ -101,7 +107,7 @@ class SubjectDataReader:
             ids, skip = ids[len(page.items) - bool(page.skip) :], page.skip
 
     async def payload(self, reference: PayloadReference) -> bytes | None:
-        """None: it is not kept any more."""
+        """Return the value of a payload, or None if it is no longer stored."""
         try:
             return from_store(
                 b"".join([each async for each in self.node.payloads.read(reference.hash, self._tenant)])
@@ -110,7 +116,10 @@ class SubjectDataReader:
             return None
 
     async def unclassified_payload(self, reference: PayloadReference) -> bytes | None:
-        """As `unmarked`. None also for one that is marked as a whole, of which only the beginning is read."""
+        """Return the unclassified parts of a payload, or None if it is gone or classified as a whole.
+
+        In the last case, only its first chunk is read.
+        """
         chunks: list[bytes] = []
         with suppress(NotFound):
             async for chunk in self.node.payloads.read(reference.hash, self._tenant):
@@ -121,7 +130,9 @@ class SubjectDataReader:
         return None
 
     async def decrypt_at_rest(self, value: bytes) -> bytes:
-        """With what the tenant's data keys seal opened; marked values stay. Raises KeyMissing, Unavailable."""
+        """Decrypt what the tenant's data keys protect, but not classified values. Raises `KeyMissing` or
+        Unavailable.
+        """
         if ENCRYPTED_MARKER not in value and ENCRYPTED_TEXT_MARKER_BYTES not in value:
             return value
         if not self._has_keys:
@@ -134,7 +145,7 @@ class SubjectDataReader:
             raise Unavailable(f"a value cannot be opened: {error}") from None
 
     async def unclassified(self, value: bytes) -> bytes:
-        """What everybody sees who may read its execution; empty texts stand for the rest."""
+        """Return the value as any reader of its execution sees it, with empty strings for the classified parts."""
         value = await self.decrypt_at_rest(value)
         if not may_contain_classified(value):
             return value
@@ -156,7 +167,7 @@ COUNTS: Final = {
 
 
 class DataLocationTotals:
-    """Of traces."""
+    """Accumulates the totals of a data subject's locations."""
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter(dict.fromkeys(COUNTS, 0))
@@ -166,7 +177,7 @@ class DataLocationTotals:
         self._since = 0.0
 
     def add(self, locations: list[DataLocation]) -> None:
-        """Each once."""
+        """Add locations to the totals. Each must be added only once."""
         counts = self.counts
         for location in locations:
             if location.is_hidden:
@@ -185,7 +196,7 @@ class DataLocationTotals:
             self._since = min(self._since or location.since, location.since or self._since)
 
     def as_object(self) -> dict[str, Any]:
-        """As the API tells them."""
+        """Return the API view of the totals."""
         return {
             **self.counts,
             "since": time_or_null(self._since or None),
@@ -198,7 +209,7 @@ class DataLocationTotals:
 
 
 def location_identity(location: DataLocation) -> dict[str, Any]:
-    """What it is."""
+    """Return the JSON fields that identify a location."""
     return {
         "kind": location.kind,
         "id": location.execution or location.kept,
@@ -207,7 +218,7 @@ def location_identity(location: DataLocation) -> dict[str, Any]:
 
 
 def location_object(location: DataLocation) -> dict[str, Any]:
-    """As the API tells it."""
+    """Return the API view of a location."""
     return location_identity(location) | {
         "presence": location.presence,
         "since": time_or_null(location.since or None),

@@ -1,4 +1,4 @@
-"""JSON Schemas: of what the routes answer, and of an export's data.json."""
+"""JSON Schemas for the responses of the routes, and for the data.json of an export."""
 
 from __future__ import annotations
 

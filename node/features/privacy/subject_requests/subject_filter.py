@@ -1,4 +1,4 @@
-"""Of a value that is still marked: what is the person's, and what is not. Nothing is opened here."""
+"""Separates a person's parts of a classified value from those of other people, without decrypting anything."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ OTHER_PEOPLE_PLACEHOLDER: Final = "[left out: about other people]"
 
 
 def redact_other_people(value: bytes, rows: Container[bytes]) -> bytes:
-    """With OTHERS in the place of what is marked under any row but these."""
+    """Replace everything that is encrypted under a key row outside `rows` with a placeholder."""
 
     def of_value(body: bytes) -> bytes:
         return (
@@ -36,12 +36,13 @@ def redact_other_people(value: bytes, rows: Container[bytes]) -> bytes:
 
 
 def extract_own_parts(value: bytes, rows: Container[bytes]) -> list[bytes]:
-    """The values and texts in it that are marked under these rows, each as a value."""
+    """Return the values and texts inside `value` that are encrypted under these key rows, as encoded values."""
     parts: list[bytes] = []
 
     def of_value(body: bytes) -> bytes:
         found = key_scope_at(body, HEAD_BYTES)
-        if found is not None and found[0].classes and _is_under(found, rows):  # an index has none
+        # a loop index has no data class
+        if found is not None and found[0].classes and _is_under(found, rows):
             parts.append(wrap_encrypted_body(body))
         return b""
 

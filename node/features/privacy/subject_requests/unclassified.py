@@ -1,6 +1,6 @@
-"""Personal data where no mark is: the search for one subject in everything, and the check of a sample for anybody's.
+"""Finds personal data in unclassified values: one subject in all data, or any PII in a sample.
 
-Both tell places and counts, never values, and open nothing that has a class.
+Both scans report places and counts, never values, and neither decrypts classified data.
 """
 
 from __future__ import annotations
@@ -24,35 +24,35 @@ from node.features.privacy.subject_requests.value_stream import iter_texts
 from node.values.references import array_of, find_references, text_element
 
 searched_max: Final = 5000
-"""Executions and kept values of one page of a search, or of one check."""
+"""The maximum number of executions and key-value entries in one search page or one check."""
 search_s_max: Final = 3.0
-"""Then a page ends behind the execution that it is at."""
+"""The time after which a search page ends, once the current execution is finished."""
 check_s_max: Final = 20.0
 checked_chars_max: Final = 64 * 1024
-"""Of one value: its beginning."""
+"""The number of characters that are checked at the start of each value."""
 checked_workflows_max: Final = 500
 checked_fields_max: Final = 20_000
-"""For which a check weighs numbers; further ones share one count for each place."""
+"""The maximum number of fields with their own evidence. Further fields share one count for each place."""
 _EXAMPLES: Final = 5
 _IDS_PAGE_SIZE: Final = 200
 _KV_CURSOR_PREFIX: Final = "kept:"
 
 
 class ValuePlace(NamedTuple):
-    """Of values, in all executions of a workflow; or all kept values."""
+    """A place for values across all executions of a workflow, or the whole key-value store."""
 
     workflow_id: str
     place: str
     name: str
 
     def as_object(self, ids: dict[str, None]) -> dict[str, Any]:
-        """With the executions or keys that have something there."""
+        """Return the API view, given the execution ids or keys that have a match here."""
         text = place_text(self.place, self.name)
         return {**self._asdict(), "text": text, "count": len(ids), "examples": list(ids)[:_EXAMPLES]}
 
 
 class _Scanner:
-    """Shows unmarked values to `look`, with their place and their execution or key, until it has had its share."""
+    """Calls `visit` with each unclassified value, its place, and its execution id or key, until a limit is reached."""
 
     def __init__(
         self, reader: SubjectDataReader, visit: Callable[[ValuePlace, str, bytes], None], seconds: float
@@ -68,7 +68,7 @@ class _Scanner:
         return sum(self.counts.values()) >= searched_max or self._now() >= self._deadline
 
     async def scan_kv(self, after: str) -> str | None:
-        """Some kept values behind a key; the last key, None if there are none."""
+        """Scan one page of key-value entries after a key. Return the last key, or None if there are no more."""
         pieces = await self._reader.node.call_leader(GetKvValues(after))
         for piece in pieces:
             with_key = replace(piece, value=array_of([text_element(piece.name), piece.value]))
@@ -78,10 +78,10 @@ class _Scanner:
         return pieces[-1].name if pieces else None
 
     async def scan_executions(self, ids: list[str]) -> int | None:
-        """The number of the one behind which it has stopped; None: it has seen all."""
+        """Scan executions. Return the number of the last one if a limit was reached, and None otherwise."""
         async for execution, is_last in self._reader.execution_values(ids):
             for piece in execution.pieces:
-                if piece.place != "dead_letter":  # its error is a piece too
+                if piece.place != "dead_letter":  # its error is listed separately
                     await self._scan_value(
                         ValuePlace(execution.workflow, piece.place, piece.name), execution.id, piece
                     )
@@ -105,7 +105,7 @@ class _Scanner:
 async def search_for_subject(
     reader: SubjectDataReader, contains_subject: Callable[[str], bool], cursor: str | None
 ) -> dict[str, Any]:
-    """One page: executions, newest first, and then kept values. Raises ApiError."""
+    """Return one page of search results: executions, newest first, and then key-value entries. Raises ApiError."""
     if cursor and not cursor.startswith(_KV_CURSOR_PREFIX) and not cursor.isdigit():
         raise invalid_value("cursor", "is none of a search")
     found: dict[ValuePlace, dict[str, None]] = defaultdict(dict)
@@ -132,7 +132,10 @@ async def search_for_subject(
 
 
 async def detect_pii(reader: SubjectDataReader, workflow_id: str | None, sample: int) -> dict[str, Any]:
-    """Of the newest `sample` executions of one workflow; or of each, and of kept values."""
+    """Check the newest `sample` executions of a workflow for personal data.
+
+    Without a `workflow_id`, checks every workflow and the key-value store.
+    """
     evidence_by_field: dict[tuple[ValuePlace, PiiPattern, str], tuple[PiiEvidence, dict[str, None]]] = (
         defaultdict(lambda: (PiiEvidence(), {}))
     )
@@ -150,10 +153,10 @@ async def detect_pii(reader: SubjectDataReader, workflow_id: str | None, sample:
             if (left := left - len(text)) <= 0:
                 return
 
-    await asyncio.to_thread(lambda: list(find_pii("", "0" * 9)))  # the import takes a while
+    await asyncio.to_thread(lambda: list(find_pii("", "0" * 9)))  # do the slow import in a thread
     scanner = _Scanner(reader, visit, check_s_max)
     workflows, is_all = await _workflows(reader) if workflow_id is None else ({workflow_id: []}, True)
-    for workflow, ids in workflows.items():  # each by itself: a busy one would crowd out the others
+    for workflow, ids in workflows.items():  # separately, or a busy workflow would crowd out the others
         if workflow and len(ids) < sample:
             ids = [
                 id for id, _ in (await reader.node.call_leader(ListExecutionIds(workflow, None, sample)))[0]
@@ -175,19 +178,19 @@ async def detect_pii(reader: SubjectDataReader, workflow_id: str | None, sample:
 
 
 async def _workflows(reader: SubjectDataReader) -> tuple[dict[str, list[str]], bool]:
-    """Those that are registered or have run of late, with ids of their newest executions; whether these are all."""
+    """Return the registered and recently run workflows with their newest execution ids, and whether that is all."""
     ask, caller = reader.node.call_leader, current_caller()
     found: dict[str, list[str]] = {}
     for id, workflow in (await ask(ListExecutionIds(None, None, checked_workflows_max)))[0]:
         found.setdefault(workflow, []).append(id)
-    with acting_as(caller and replace(caller, asks="")):  # what is hidden is counted
+    with acting_as(caller and replace(caller, asks="")):  # hidden workflows are counted too
         registered, more = await ask(ListWorkflows(checked_workflows_max))
     return found | {each.id: [] for each in registered if each.id not in found}, more is None
 
 
 def _finding(place: ValuePlace, pattern: PiiPattern, ids: dict[str, None]) -> dict[str, Any]:
     finding = place.as_object(ids) | {"kind": pattern.name, "class": pattern.data_class}
-    if place.place == "kept":  # a key may be what was found
+    if place.place == "kept":  # the key itself may be the personal data
         finding["examples"] = [
             key for key in finding["examples"] if "@" not in key and not any(find_pii("", key))
         ]

@@ -1,5 +1,7 @@
-"""Through an encoded value, element by element. One of 64 MiB, decoded at once, would take ten times that, and hold up
-every thread meanwhile."""
+"""Iterates over an encoded value one element at a time.
+
+Decoding a 64 MiB value at once would take ten times that much memory, and would block every thread meanwhile.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +15,11 @@ from node.language import codec
 from node.values.references import elements, reference_of, text_of_element
 
 _SLICE: Final = 64 * 1024
-_OVERLAP: Final = 1000  # more than any subject has
+_OVERLAP: Final = 1000  # longer than any data subject
 
 
 def iter_tokens(value: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """(what JSON writes before it, an element that is no container); at the end (the rest, b"")."""
+    """Yield each scalar as (the JSON punctuation before it, the element), and finally (the rest, b"")."""
     containers: list[list[int]] = []  # [elements left, whether it is an object]
     before = bytearray()
     for at, end in elements(value):
@@ -41,7 +43,7 @@ def iter_tokens(value: bytes) -> Iterator[tuple[bytes, bytes]]:
 
 
 def iter_json(value: bytes) -> Iterator[bytes]:
-    """Its JSON, in pieces."""
+    """Yield the JSON of an encoded value in chunks."""
     text = bytearray()
     for before, element in iter_tokens(value):
         text += before
@@ -54,7 +56,10 @@ def iter_json(value: bytes) -> Iterator[bytes]:
 
 
 def iter_texts(value: bytes) -> Iterator[tuple[str, str]]:
-    """(the name of the last field, a text) of its names, texts, numbers and files; long ones in slices that overlap."""
+    """Yield (the most recent field name, a text) for each field name, string, number and file in a value.
+
+    Long texts are yielded in overlapping slices.
+    """
     field = text = ""
     for before, element in iter_tokens(value):
         if before.startswith(b":"):

@@ -1,5 +1,7 @@
-"""The leader's side of drills: it looks, `phases.decide` says what follows, and that is done. Without a drill it
-sleeps."""
+"""The leader's side of a drill: observes the cluster, calls `phases.decide`, and performs the action.
+
+The controller sleeps while there is no drill.
+"""
 
 from __future__ import annotations
 
@@ -34,18 +36,18 @@ from node.sites import site_of
 log = logging.getLogger(__name__)
 
 POLL_INTERVAL_S: Final = 0.1
-"""While a drill runs."""
+"""The interval between checks while a drill is running."""
 
 _controllers: Final[WeakValueDictionary[int, DrillController]] = WeakValueDictionary()
 
 
 def drill_controller_of(node: Coordinator) -> DrillController | None:
-    """For questions, which are given the coordinator only."""
+    """Return a coordinator's drill controller. Leader requests need this, because they get only the coordinator."""
     return _controllers.get(id(node))
 
 
 class DrillController:
-    """On every node that may lead."""
+    """Runs drills while this node is the leader. Every node that can lead has one."""
 
     def __init__(self, node: NodeContext, coordinator: Coordinator) -> None:
         self._node = node
@@ -54,7 +56,7 @@ class DrillController:
         self._start_tasks: set[asyncio.Task[Drill]] = set()
         self._led_since = math.inf
         self.waits_for = ""
-        """What the drill that runs does, for people."""
+        """A user-facing description of what the running drill is waiting for."""
         coordinator.leader.on_leadership_change.append(self._on_leadership_change)
         _controllers[id(coordinator)] = self
 
@@ -63,7 +65,7 @@ class DrillController:
         self._wake.set()
 
     async def start(self, region: str, for_s: float, by: str, operation: str) -> Drill:
-        """Raises NotFound, Conflict, and what a proposal does."""
+        """Start a drill if the cluster would survive it. Raises `NotFound`, `Conflict` and proposal errors."""
         leader, node = self._coordinator, self._node
         await leader.read_barrier()
         if (earlier := state.drill_of(leader.state, operation)) is not None:
@@ -85,16 +87,16 @@ class DrillController:
         task = asyncio.create_task(leader.propose(command), name="begin a drill")
         self._start_tasks.add(task)
         task.add_done_callback(self._on_started)
-        return await asyncio.shield(task)  # whoever asked may go away: it is led all the same
+        return await asyncio.shield(task)  # The drill must run even if the caller disconnects.
 
     def _on_started(self, task: asyncio.Task[Drill]) -> None:
         self._start_tasks.discard(task)
         if not task.cancelled():
-            task.exception()  # it is the asker's, if that is still there
+            task.exception()  # The caller handles the error, if it is still waiting.
         self._wake.set()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run drills until cancelled."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -106,8 +108,8 @@ class DrillController:
         try:
             while session.led_since == self._led_since and (drill := session.drill) is not None:
                 has_moved = False
-                if not self._node.simulated_partition.reason:  # else it leads only until it notices
-                    with suppress(ThaiyyalError):  # the next look, or the next leader, does it
+                if not self._node.simulated_partition.reason:  # An isolated leader is about to step down.
+                    with suppress(ThaiyyalError):  # The next pass or the next leader retries.
                         step = await session.next_step(drill)
                         self.waits_for = step.waits_for
                         has_moved = await session.perform(drill, step)
@@ -120,13 +122,13 @@ class DrillController:
 
 
 def _healthy_members(node: NodeContext) -> set[str]:
-    """Members of the log that live and keep up, as the autopilot sees them."""
+    """Return the Raft members that are alive and caught up, according to the autopilot."""
     statuses = node.control().membership.observe_now().health
     return {id for id, status in statuses.items() if status.working}
 
 
 class _DrillSession:
-    """One drill under one leader."""
+    """The state of one drill during one leadership term."""
 
     def __init__(self, node: NodeContext, leader: Coordinator, drill: Drill, led_since: float) -> None:
         self._node = node
@@ -137,28 +139,28 @@ class _DrillSession:
         self.led_since = led_since
         self.messenger = DrillMessenger(node.simulated_partition.send)
         self._time = asyncio.get_running_loop().time
-        self._confirmed_at = -math.inf  # a majority has followed this node since then
+        self._confirmed_at = -math.inf  # When a majority last confirmed this leader.
         self._unheard_since: dict[str, float] = {}
-        self._tasks: dict[str, int] = {}  # of those that have told them
+        self._tasks: dict[str, int] = {}  # The open task count of each node that has reported.
 
     @property
     def drill(self) -> Drill | None:
-        """While it runs."""
+        """The drill's current row, or None once it has ended."""
         drill = self._leader.state.regions.drill
         return drill if drill is not None and drill.number == self._number else None
 
     def _region_members(self) -> dict[str, bool]:
-        """The members of the region, and whether each is up."""
+        """Return whether each member of the region is up, by ID."""
         members = self._leader.state.membership.members.values()
         return {member.id: member.up for member in members_in(members, self._region)}
 
     async def next_step(self, drill: Drill) -> DrillAction:
-        """Raises ThaiyyalError."""
+        """Observe the cluster, and return the next action. Raises `ThaiyyalError`."""
         try:
             return decide(drill, await self._observe(drill))
         except ThaiyyalError:
             raise
-        except Exception:  # a drill must not end one leader after the other
+        except Exception:  # A drill must not crash every leader in turn.
             log.exception("a drill has failed", extra={"event": "drill.fault", "region": drill.region})
             return give_up(drill, f"a fault of ours; the log of {self._node.node_id} has it")
 
@@ -218,7 +220,7 @@ class _DrillSession:
         return next(filter(None, [part.unrecorded_sends() for part in self._node.background.values()]), "")
 
     async def _not_rejoined(self, drill: Drill) -> tuple[str, ...]:
-        """Those of the region that were up, and of which people would not be told so."""
+        """Return the region's nodes that were up before the drill, and are not yet reported as healthy again."""
         views = {view.id: view for view in await self._node.control().members()}
         working = _healthy_members(self._node)
         return tuple(
@@ -234,7 +236,7 @@ class _DrillSession:
         )
 
     async def perform(self, drill: Drill, step: DrillAction) -> bool:
-        """Has the row changed? Raises ThaiyyalError."""
+        """Perform an action, and return whether the drill's row has changed. Raises `ThaiyyalError`."""
         if step.send == "be_silent" and self.messenger.due(step.send, self._region_members()):
             await self._confirm_leadership()
             if self.drill is not drill:
@@ -254,10 +256,13 @@ class _DrillSession:
         return True
 
     async def _confirm_leadership(self) -> None:
-        """Nobody is kept silent by a leader that could not end it. Raises ThaiyyalError."""
+        """Confirm that this node still has a majority. Raises `ThaiyyalError`.
+
+        A leader that could not commit the end of the drill must not extend the isolation.
+        """
         if (at := self._time()) - self._confirmed_at > RENEW_INTERVAL_S / 2:
             await self._leader.read_barrier()
-            if not self._leader.is_leading:  # a follower's barrier is confirmed by another leader
+            if not self._leader.is_leading:  # A follower's barrier is confirmed by another leader.
                 raise Unavailable("this node does not lead any more")
             self._confirmed_at = at
 
@@ -277,13 +282,15 @@ class _DrillSession:
             )
         recipients = set(region_members)
         if drill is not None and drill.phase == "returning":
-            recipients.add(
-                drill.leader_before
-            )  # wherever it stands: its answer says whether it could lead again
+            # In any region: its response shows whether it could lead again.
+            recipients.add(drill.leader_before)
         self.messenger.send(message, recipients, have_reported_tasks=self._tasks)
 
     async def leave(self) -> None:
-        """A leader outside that has lost its office may have lost its majority: the silent are to know at once."""
+        """Tell the isolated nodes to rejoin at once if a leader outside the region steps down.
+
+        That leader may have lost its majority.
+        """
         if self.messenger.kind == "be_silent" and not self._is_inside:
             self._send("speak")
             await self.messenger.finish()

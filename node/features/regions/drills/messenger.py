@@ -1,4 +1,4 @@
-"""The leader's words to the nodes of a drill's region, and what they have answered."""
+"""Sends the leader's drill messages to the region's nodes, and collects their responses."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from node.features.regions.drills.protocol import (
 log = logging.getLogger(__name__)
 
 RESPONSE_TIMEOUT_S: Final = 2.5
-"""With a new connection to a far region."""
+"""The response timeout. It allows for opening a new connection to a distant region."""
 
 _decode: Final = msgspec.msgpack.Decoder(DrillResponse).decode
 
 
 class DrillMessenger:
-    """For one drill under one leader. No node waits for another."""
+    """Sends the messages of one drill under one leader. A slow node does not delay the others."""
 
     def __init__(self, transport: Callable[[str, bytes], Awaitable[bytes]]) -> None:
         self._transport = transport
@@ -35,25 +35,25 @@ class DrillMessenger:
         self._in_flight: dict[asyncio.Task[None], str] = {}
         self._sent_at: dict[str, float] = {}
         self.kind: DrillMessageKind | None = None
-        """Of the last word."""
+        """The kind of the last message."""
         self.responses: dict[str, DrillResponse] = {}
-        """To the last word of that kind, of those that have taken it."""
+        """The latest response of each node that acknowledged a message of the current kind."""
 
     def due(self, kind: DrillMessageKind, nodes: Collection[str]) -> list[str]:
-        """Those of them that are to hear such a word now."""
+        """Return the nodes that should get a message of this kind now."""
         if kind != self.kind:
             return list(nodes)
-        if kind == "get_ready":  # once: a word that is cut short would cost its connection
+        if kind == "get_ready":  # Send it only once, because cancelling a message closes its connection.
             nodes = [id for id in nodes if id not in self.responses]
         before = self._time() - RENEW_INTERVAL_S
-        # Behind one that hangs, the next word to go on would come when the node's patience is over.
+        # A lease renewal must not wait for a hanging one, or it would arrive after the lease has expired.
         busy = set() if kind == "be_silent" else set(self._in_flight.values())
         return [id for id in nodes if id not in busy and self._sent_at.get(id, before) <= before]
 
     def send(
         self, message: DrillMessage, nodes: Collection[str], *, have_reported_tasks: Collection[str] = ()
     ) -> None:
-        """To those that are due."""
+        """Send the message to the nodes that are due."""
         due = self.due(message.kind, nodes)
         if message.kind != self.kind:
             self.kind, self.responses = message.kind, {}
@@ -79,11 +79,11 @@ class DrillMessenger:
                 log.info("a node has not taken the word of a drill", extra=fields)
 
     async def finish(self) -> None:
-        """Until the words under way are answered, or given up."""
+        """Wait until every message in flight has a response or has timed out."""
         if self._in_flight:
             await asyncio.wait(list(self._in_flight))
 
     def cancel(self) -> None:
-        """Those under way."""
+        """Cancel the messages in flight."""
         for task in self._in_flight:
             task.cancel()

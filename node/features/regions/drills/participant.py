@@ -1,4 +1,4 @@
-"""On every node: it falls silent when the leader of its region's drill says so, and speaks again (words.py)."""
+"""Isolates this node when the leader starts a drill of its region, and rejoins later. See `protocol.py`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 
 class DrillParticipant:
-    """Nothing of it is stored: a node that restarts speaks, until it is told anew."""
+    """One node's side of a drill. Nothing is stored, so a restarted node stays connected until the next message."""
 
     def __init__(
         self,
@@ -27,7 +27,7 @@ class DrillParticipant:
         term: Callable[[], int],
         clock: Callable[[], float] = clocks.elapsed,
     ) -> None:
-        """`term`: the newest of which this node knows a leader."""
+        """Create the participant. `term` returns the newest term in which this node knows a leader."""
         self._silence = silence
         self._region = region
         self._term = term
@@ -37,7 +37,7 @@ class DrillParticipant:
         self._timer: asyncio.TimerHandle | None = None
 
     async def handle_message(self, payload: bytes) -> bytes:
-        """Raises ValueError."""
+        """Handle a message from the leader, and return the encoded response. Raises `ValueError`."""
         try:
             message = msgspec.msgpack.decode(payload, type=DrillMessage)
         except (msgspec.MsgspecError, RecursionError) as error:
@@ -48,9 +48,10 @@ class DrillParticipant:
             raise ValueError("it is for another region")
         lease = self._lease
         if message.kind == "be_silent" and not lease.is_silent and message.term < self._term():
-            raise ValueError("it is of an earlier leader")  # the later one may be this node, with writes out
+            # The newer leader may be this node, with writes running.
+            raise ValueError("it is of an earlier leader")
         lease.receive(message, self._clock())
-        self._check_lease()  # its end is timed before it begins, whatever becomes of that
+        self._check_lease()  # Set the timer first, so that the isolation ends even if starting it fails.
         if lease.is_silent and not self._silence.reason:
             self._tasks = self._silence.begin(message.inside, f"is silent for a drill of {self._region}")
             fields = {"event": "drill.silent", "region": self._region, "for_s": round(message.left_s)}
@@ -79,7 +80,7 @@ class DrillParticipant:
             log.warning("this node speaks again after a drill of its region", extra=fields)
 
     def close(self) -> None:
-        """Look no more."""
+        """Cancel the lease timer."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -1,9 +1,10 @@
-"""What the leader does next in a drill. Pure; all that another leader needs is in the row.
+"""The state machine of a drill, which decides the leader's next action.
 
     preparing ──► silent ──► returning ──► ended
         └────────── called off ──────────────┘
 
-Each phase has its bound, so the row reaches its end under any leader that can commit.
+This module is pure, and the drill's row has everything that a new leader needs. Each phase has a time limit, so the
+drill ends under any leader that can commit.
 """
 
 from __future__ import annotations
@@ -25,62 +26,67 @@ from node.features.regions.state import (
 )
 
 prepare_s_max: Final = 60.0
-"""For the writes that run in the region, and for its nodes to answer; then the drill is called off."""
+"""The longest wait for the region's writes to finish and its nodes to respond. The drill is then cancelled."""
 hold_s_max: Final = 30.0
-"""All writes of the cluster wait at most so long for those that run, before a drill changes the leader."""
+"""The longest that all new writes are paused while running ones finish, before a drill changes the leader."""
 return_s_max: Final = 30.0
-"""For the region's nodes to be up again; then the drill ends, and names those that are not."""
+"""The longest wait for the region's nodes to rejoin. The drill then ends, and reports the missing ones."""
 UNRESPONSIVE_S: Final = 10.0
-"""A node of the region that is up and takes no word for so long is not silent, and the drill proves nothing.
-One that has died is down before."""
+"""The time after which a node that is up but does not respond invalidates the drill.
+
+Such a node is not isolated. A crashed node is marked as down before this time.
+"""
 TASK_REPORT_WAIT_S: Final = 3.0
-"""So long a leader waits for all to tell their tasks."""
+"""The time that a leader waits for all isolated nodes to report their tasks."""
 NEW_LEADER_GRACE_S: Final = 5.0
-"""A leader that has just got its office back does not know yet who is up."""
+"""The time that a new leader gets to learn which nodes are up."""
 _NAMES_SHOWN: Final = 5
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrillObservation:
-    """What the leader sees. Times are cluster time; texts are for people, and "" where there is nothing."""
+    """The leader's view of the cluster during a drill.
+
+    Times are cluster time. Strings are user-facing, and empty if there is nothing to report.
+    """
 
     now: float
     leader: str
     led_since: float
-    is_inside: bool  # the leader stands in the drill's region
+    is_inside: bool  # The leader is in the drill's region.
     voters: frozenset[str]
-    faltering: str = ""  # elsewhere
-    change: str = ""  # of the cluster, under way
-    write_there: str = ""  # whose outcome is not committed
-    write_anywhere: str = ""  # the same, or what the leader sends itself
+    faltering: str = ""  # A failure in another region.
+    change: str = ""  # A running cluster change.
+    write_there: str = ""  # A write in the region with no committed outcome.
+    write_anywhere: str = ""  # Such a write in any region, or one that the leader sends.
     unheard: Mapping[str, float] = field(default_factory=dict)
-    """Nodes of the region that are up, and for how long they have taken no word of this phase."""
-    spoke: Mapping[str, RejoinReason] = field(default_factory=dict)  # those that are not silent any more
-    tasks: int = 0  # that the silent have told of
+    """The seconds for which each live node of the region has not acknowledged this phase's message."""
+    spoke: Mapping[str, RejoinReason] = field(default_factory=dict)  # Nodes that have ended their isolation.
+    tasks: int = 0  # Open tasks that the isolated nodes reported.
     have_all_told: bool = False
-    away: tuple[str, ...] = ()  # of those that were up there
-    may_lead_again: bool = False  # the leader from before is up, and may
-    is_heir_ready: bool = False  # and keeps up with the log, and has its links to all workers
+    away: tuple[str, ...] = ()  # Nodes that were up before, and have not rejoined.
+    may_lead_again: bool = False  # The previous leader is up and eligible.
+    is_heir_ready: bool = False  # The previous leader is caught up and connected to all workers.
 
 
 class DrillAction(NamedTuple):
-    """In this order. `waits_for`: for people."""
+    """The leader's next action: a message, a proposal or a leadership transfer. `waits_for` is user-facing."""
 
     send: DrillMessageKind | None = None
     propose: Command | None = None
-    hand_over: bool = False  # to the leader from before
+    hand_over: bool = False  # Transfer leadership to the previous leader.
     waits_for: str = ""
 
 
 def decide(drill: Drill, observed: DrillObservation) -> DrillAction:
-    """Of a drill that runs."""
+    """Return the next action for a running drill."""
     if drill.phase == "preparing":
         return _prepare(drill, observed)
     return _keep_silent(drill, observed) if drill.phase == "silent" else _rejoin(drill, observed)
 
 
 def give_up(drill: Drill, reason: str) -> DrillAction:
-    """The shortest way to its end."""
+    """Return the action that ends the drill soonest."""
     if drill.phase == "returning":
         return DrillAction("speak", EndDrill(drill.number, (reason,)))
     outcome: DrillOutcome = "called_off" if drill.phase == "preparing" else "ended_early"
@@ -120,7 +126,7 @@ def _keep_silent(drill: Drill, observed: DrillObservation) -> DrillAction:
     unresponsive = sorted(id for id, for_s in observed.unheard.items() if for_s > UNRESPONSIVE_S)
     released = sorted(id for id, why in observed.spoke.items() if why == "told")
     expired = sorted(id for id, why in observed.spoke.items() if why == "no_word")
-    # A new leader asks before it believes that the silence has lasted.
+    # A new leader polls the nodes before it assumes that the isolation has lasted.
     has_polled = observed.have_all_told or observed.now - observed.led_since >= TASK_REPORT_WAIT_S
     if observed.faltering:
         early = observed.faltering
@@ -140,12 +146,12 @@ def _keep_silent(drill: Drill, observed: DrillObservation) -> DrillAction:
         early = f"{format_node_ids(unresponsive)} did not fall silent"
     else:
         return DrillAction("be_silent", None if observed.is_inside else _report(drill, observed))
-    # The word goes first: the commit may need those that are silent.
+    # The message is sent first, because the commit may need the isolated nodes.
     return DrillAction("speak", EndRegionIsolation(drill.number, "ended_early", early))
 
 
 def _report(drill: Drill, observed: DrillObservation) -> Command | None:
-    """What is known once the region is silent."""
+    """Return a command that records the next measurement of the isolation, if one is ready."""
     assert drill.silent_at is not None
     if (
         not observed.have_all_told
@@ -158,7 +164,7 @@ def _report(drill: Drill, observed: DrillObservation) -> Command | None:
 
 
 def _pause(drill: Drill, observed: DrillObservation) -> RecordFailoverPause:
-    """From the last decision before the silence to the first of this leader."""
+    """Return a command that records the time from the start of the isolation until this leader took over."""
     assert drill.silent_at is not None
     if observed.led_since < drill.silent_at:
         return RecordFailoverPause(drill.number, 0.0, "")
@@ -189,7 +195,7 @@ def _rejoin(drill: Drill, observed: DrillObservation) -> DrillAction:
 
 
 def _return_leadership(drill: Drill, observed: DrillObservation) -> DrillAction:
-    """Writes are held for it, once in a drill."""
+    """Return the next action to restore the previous leader. Writes are paused for this only once per drill."""
     if observed.leader == drill.leader_before or not observed.may_lead_again:
         return DrillAction("speak", SetDrillWritePause(drill.number, "free"))
     awaited = observed.write_anywhere or f"{drill.leader_before} to lead again"
@@ -215,6 +221,6 @@ def _remaining_differences(drill: Drill, observed: DrillObservation, waited_for:
 
 
 def format_node_ids(ids: list[str] | tuple[str, ...]) -> str:
-    """The first few."""
+    """Return the first few IDs, and the count of the rest."""
     more = len(ids) - _NAMES_SHOWN
     return ", ".join(ids[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")

@@ -1,9 +1,10 @@
-"""What the leader of a drill says to the nodes of its region, and when such a node is silent. Pure.
+"""The messages of a drill, and the rules for when a node is isolated. This module is pure.
 
-Without the region the others may have no majority left, and then nobody can commit an end. So silence is lent: a leader
-that a majority has just confirmed says "go on" each second, and a node that misses that word for `patience_s` speaks
-again by itself. It does so too when the drill's time is over by its own clock. Having spoken, it stays so for that
-drill, whatever it hears.
+Without the region, the other nodes may lose their majority, and then nobody can commit the end of the drill. Isolation
+is therefore a lease, which a leader with a confirmed majority renews every second.
+
+A node rejoins automatically if it gets no renewal for `patience_s`, or when the drill's time is over by its own clock.
+After rejoining, it is never isolated again in the same drill.
 """
 
 from __future__ import annotations
@@ -18,56 +19,56 @@ from node.worker.messages import TaskKey
 
 RENEW_INTERVAL_S: Final = 1.0
 LEASE_S: Final = 4.0
-"""For the next word: two may be lost."""
+"""The lease duration. It tolerates two lost renewals."""
 ELECTION_LEASE_S: Final = 10.0
-"""For the first word of the next leader, when the one that says this falls silent itself."""
+"""The lease duration if the leader is isolated too. It lasts until the next leader's first message."""
 tasks_told_max: Final = 4096
-"""In one answer; a node that had more tells their number."""
+"""The most tasks that one response lists. A node reports only the count of the rest."""
 
 DrillMessageKind = Literal["get_ready", "be_silent", "speak"]
 RejoinReason = Literal["", "told", "time", "no_word"]
 
 
 class DrillMessage(Struct, frozen=True, array_like=True):
-    """Of a leader."""
+    """A message from the leader to a node in a drill."""
 
-    number: int  # of the drill
+    number: int  # The drill's number.
     region: str
     term: int
     kind: DrillMessageKind
-    left_s: float = 0.0  # of the drill
-    patience_s: float = 0.0  # for the next word
+    left_s: float = 0.0  # The drill's remaining time.
+    patience_s: float = 0.0  # The lease duration.
     inside: tuple[str, ...] = ()  # the members of the region
     wants_tasks: bool = False
 
     @property
     def is_within_bounds(self) -> bool:
-        """No other is taken."""
+        """Whether the durations are in range. A node rejects any other message."""
         return 0.0 <= self.left_s <= drill_s_max and 0.0 <= self.patience_s <= ELECTION_LEASE_S
 
 
 class DrillResponse(Struct, frozen=True, array_like=True):
-    """A node's answer."""
+    """A node's response to a drill message."""
 
     is_silent: bool
-    why_not: RejoinReason = ""  # any more; "": it has not been
-    tasks: tuple[TaskKey, ...] = ()  # whose end no leader had taken when it fell silent
+    why_not: RejoinReason = ""  # Why the isolation ended; empty if it has not ended or started.
+    tasks: tuple[TaskKey, ...] = ()  # Tasks with no acknowledged outcome when the isolation started.
     more_tasks: int = 0
-    linked: tuple[str, ...] = ()  # to "speak": the workers that would hear it at once, if it led
+    linked: tuple[str, ...] = ()  # In response to "speak": the workers that it is connected to.
 
 
 @dataclass(slots=True)
 class IsolationLease:
-    """One node's side. Times are of its own monotonic clock."""
+    """Tracks whether one node is isolated. Times are from its own monotonic clock."""
 
-    number: int = 0  # of the newest drill that it has heard of
+    number: int = 0  # The newest drill that the node knows of.
     is_silent: bool = False
     why_not: RejoinReason = ""
     _until: float = 0.0
     _renew_by: float = 0.0
 
     def receive(self, message: DrillMessage, now: float) -> None:
-        """One of an earlier drill changes nothing."""
+        """Apply a message. Messages of an earlier drill are ignored."""
         self.check_expiry(now)
         if message.number < self.number:
             return
@@ -84,10 +85,10 @@ class IsolationLease:
 
     @property
     def expires_at(self) -> float:
-        """While it is silent: unless it hears more."""
+        """The time at which the isolation ends unless the lease is renewed."""
         return min(self._until, self._renew_by)
 
     def check_expiry(self, now: float) -> None:
-        """Time has passed."""
+        """End the isolation if the lease or the drill's time has run out."""
         if self.is_silent and now >= self.expires_at:
             self.is_silent, self.why_not = False, "time" if self._until <= self._renew_by else "no_word"

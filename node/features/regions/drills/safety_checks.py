@@ -1,4 +1,4 @@
-"""What the leader of a drill finds in its state and its scheduler, in words."""
+"""The checks that a drill makes on the leader's state and scheduler, with user-facing explanations."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 def why_not_survived(
     region: str, members: Iterable[ClusterMember], voters: Collection[str], working: Collection[str]
 ) -> str:
-    """Were the region lost now; "": it would be."""
+    """Return why the cluster would not survive losing the region now, or an empty string if it would."""
     sites = {member.id: site_of(member.labels) for member in members}
     votes = {
         id: RegionVote(sites[id].region, id in working, sites[id].is_witness)
@@ -45,7 +45,10 @@ def why_not_survived(
 
 
 def failure_elsewhere(drill: Drill, state: State, connected: Collection[str]) -> str:
-    """What has failed in other regions since the drill was asked for. `linked`: the voters that the leader reaches."""
+    """Describe a failure in another region since the drill was requested, or return an empty string.
+
+    `connected` lists the voters that the leader can reach.
+    """
     members = state.membership.members
     for id in drill.relied_on:
         member = members.get(id)
@@ -59,7 +62,7 @@ def failure_elsewhere(drill: Drill, state: State, connected: Collection[str]) ->
 
 
 def pending_cluster_change(state: State) -> str:
-    """One that needs a word of every member."""
+    """Describe a running cluster change that every member must acknowledge, or return an empty string."""
     trust = state.membership.trust
     for what, ring in (("the CA", trust.authority), ("gossip's keys", trust.gossip)):
         if ring.next or ring.before:
@@ -68,9 +71,12 @@ def pending_cluster_change(state: State) -> str:
 
 
 def pending_write(node: Coordinator, among: Collection[str] | None = None) -> str:
-    """A write that one of these workers has (None: any), or had while its outcome is not committed. The drill's next
-    command could pass that outcome, if it is big or the log has refused it once, and a new leader would take the write
-    for one that has never begun (leader/takeover.py)."""
+    """Describe a write of these workers that is running or has an uncommitted outcome, if there is one.
+
+    If `among` is None, all workers count. The drill's next command could overtake an outcome that is large or that the
+    log rejected once. A new leader would then assume that the write never started (see
+    node/coordinator/leader/workers/takeover.py).
+    """
     leader = node.leader
     if leader.takeover is not None:
         return "the reports of all workers to the new leader"
@@ -87,7 +93,7 @@ def pending_write(node: Coordinator, among: Collection[str] | None = None) -> st
 
 
 def count_unreported_tasks(node: Coordinator, tasks: Iterable[AttemptKey]) -> int:
-    """Those of a silent node's tasks whose outcome has not reached the leader: they run again."""
+    """Count an isolated node's tasks whose outcome has not reached the leader. They will run again."""
     state, reported, count = node.state, node.leader.proposer.pending_outcomes(), 0
     for key in set(tasks) - reported:
         x = state.executions.get(key[0])

@@ -1,4 +1,4 @@
-"""A drill as people see it."""
+"""The user-facing view of a drill."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class DrillView(Struct, frozen=True, array_like=True):
-    """See `Drill`. Times are Unix seconds."""
+    """The fields of a `Drill` that users see. Times are Unix seconds."""
 
     number: int
     region: str
@@ -34,11 +34,11 @@ class DrillView(Struct, frozen=True, array_like=True):
     took_over_region: str
     tasks_repeated: int
     not_as_before: tuple[str, ...]
-    detail: str  # what it waits for, or its report, in words
+    detail: str  # What the drill is waiting for, or its final report.
 
 
 def drill_view(node: Coordinator, drill: Drill) -> DrillView:
-    """As this node knows it."""
+    """Return the view of a drill, as far as this node knows it."""
     fields = {name: getattr(drill, name) for name in DrillView.__struct_fields__[:-1]}
     fields["tasks_repeated"] = drill.tasks_repeated or 0
     controller = drill_controller_of(node)
@@ -47,7 +47,7 @@ def drill_view(node: Coordinator, drill: Drill) -> DrillView:
 
 
 def describe_drill(drill: Drill, waits_for: str = "") -> str:
-    """What is known of it, in words."""
+    """Return a user-facing summary of the drill so far."""
     details = [drill.reason] if drill.reason else []
     if drill.took_over:
         where = f" of {drill.took_over_region}" if drill.took_over_region else ""

@@ -1,1 +1,4 @@
-"""All regions in one answer: `sight.py` finds out, `picture.py` puts it together, `render.py` makes JSON of it."""
+"""The overview of all regions.
+
+Read `collector.py` first: it gathers the data. `summary.py` combines it, and `render.py` turns it into JSON.
+"""

@@ -1,4 +1,4 @@
-"""What a node finds out for the overview: from the leader, or by itself when none answers soon."""
+"""Collects the data for the region overview: from the leader, or locally if no leader responds in time."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ if TYPE_CHECKING:
 
 METHOD: Final = "admin.regions_seen"
 LEADER_TIMEOUT_S: Final = 3.0
-"""As for the members: the overview is most wanted when there is no leader."""
+"""The wait for the leader. It is short, as for the member list, because the overview matters most without one."""
 
 _decode_observations: Final = msgspec.msgpack.Decoder(RegionObservations).decode
 
 
 class RegionCollector:
-    """Of one node, whatever its role. It works only when somebody asks."""
+    """Collects region data on demand, on a node of any role."""
 
     def __init__(self, node: NodeContext) -> None:
         self.node_id = node.node_id
@@ -48,10 +48,10 @@ class RegionCollector:
             node.calls.serve(METHOD, self._handle_request)
 
     async def collect(self, admin: ClusterAdmin) -> tuple[RegionsOverview, RegionObservations]:
-        """Within PATIENCE_S, with a leader or without."""
+        """Return the overview and its data within `LEADER_TIMEOUT_S`, with or without a leader."""
         leader_id = self._node.watch.leader_id
         if leader_id not in (None, self.node_id) and self._node.level() < REGIONS_LEVEL:
-            # It may be of a release that knows nothing of regions: asking it would take all the patience.
+            # The leader may run a release without regions, and calling it would use up the whole timeout.
             known = RegionObservations(leader_id, self._own_round_trips())
             return build_overview(await self._nodes(admin), known, None, here=self.region), known
         nodes, observed, outlook = await asyncio.gather(
@@ -101,7 +101,7 @@ class RegionCollector:
     def _local_observations(self) -> RegionObservations:
         replica = self._node.coordinator
         observed = RegionObservations() if replica is None else _stored_observations(replica)
-        # What a running one was doing when the last entry came is no longer so.
+        # The detail of a running drill dates from the last log entry, so it is stale.
         drills = [replace(each, detail="") if each is observed.drill else each for each in observed.drills]
         is_silent = bool(self._node.simulated_partition.reason)
         return replace(observed, round_trips_s=self._own_round_trips(), drills=drills, is_silent=is_silent)
@@ -113,7 +113,10 @@ class RegionCollector:
         return build_latency_table({**{other: {} for other in row}, self.region: row})
 
     def figures(self) -> Mapping[str, Any]:
-        """For the metrics; nothing without regions. Round trips are each node's own: a scrape asks nobody."""
+        """Return the metric values, or nothing if there are no regions.
+
+        Each node reports its own round trips, so a scrape contacts no other node.
+        """
         distances, leader = self._node.distances, self._node.coordinator
         if not self.region and not distances.is_spread:
             return {}

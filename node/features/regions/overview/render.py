@@ -1,4 +1,4 @@
-"""Regions, drains and drills as JSON, and what the OpenAPI document says of that."""
+"""Renders regions, drains and drills as JSON, and defines their OpenAPI schemas."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _DRILL_TIMES: Final = ("asked_at", "silent_at", "until", "returned_at", "ended_a
 
 
 def regions_object(overview: RegionsOverview, observed: RegionObservations) -> dict[str, Any]:
-    """Without who answers, and when."""
+    """Return the overview as JSON. The caller adds the responding node and the time."""
     has_regions = bool(overview.rows)
     order = [row.name for row in overview.rows]
     return {
@@ -66,12 +66,12 @@ def _ms(seconds: float) -> float:
 
 
 def drain_object(drain: RegionDrainView) -> dict[str, Any]:
-    """How far it is."""
+    """Return the progress of a drain as JSON."""
     return asdict(drain) | {"since": time_or_null(drain.since)}
 
 
 def drill_object(drill: DrillView) -> dict[str, Any]:
-    """Running, or with its report."""
+    """Return a running or finished drill as JSON."""
     times = {name: time_or_null(getattr(drill, name)) for name in _DRILL_TIMES}
     pause_s = None if drill.pause_s is None else round(drill.pause_s, 3)
     return asdict(drill) | times | {"outcome": drill.outcome or None, "pause_s": pause_s}

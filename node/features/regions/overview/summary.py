@@ -1,4 +1,4 @@
-"""From the nodes and what was measured to a row for each region, and the verdict. Pure."""
+"""Pure functions that summarize each region, and say whether the cluster survives the loss of any one."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ RegionStatus = Literal["up", "partly_up", "down", "silent"]
 
 
 class RegionNode(NamedTuple):
-    """A node."""
+    """A node's location and status."""
 
     id: str
     site: Site
     is_up: bool
-    votes: bool | None  # None: the node that was asked has no log, and no leader to tell it
+    votes: bool | None  # None if the local node has no log and cannot reach a leader.
 
 
 class RegionObservations(Struct, frozen=True):
-    """What the leader knows beside its members; without `leader_id`, what the node that was asked knows."""
+    """The leader's data about regions, apart from its members. Without `leader_id`, it is the local node's data."""
 
     leader_id: str | None = None
     round_trips_s: dict[str, dict[str, float]] = {}
@@ -36,16 +36,16 @@ class RegionObservations(Struct, frozen=True):
     home: str = ""
     drains: list[RegionDrainView] = []
     drills: list[DrillView] = []  # newest first
-    is_silent: bool = False  # the node that was asked, in a drill; its `drills` may not say so yet
+    is_silent: bool = False  # The local node is isolated in a drill, which `drills` may not show yet.
 
     @property
     def drill(self) -> DrillView | None:
-        """The one that runs."""
+        """The running drill, if there is one."""
         return self.drills[0] if self.drills and self.drills[0].phase != "ended" else None
 
 
 class RegionSummary(NamedTuple):
-    """A region."""
+    """The status of one region."""
 
     name: str
     status: RegionStatus
@@ -62,13 +62,14 @@ class RegionSummary(NamedTuple):
 
 
 class RegionsOverview(NamedTuple):
-    """All of them; none if no node names one."""
+    """The status of all regions. `rows` is empty if no node has a region."""
 
     rows: list[RegionSummary]
-    survives_any_loss: bool | None  # None: nobody leads
+    survives_any_loss: bool | None  # None if there is no leader.
     fatal: list[str]
     verdict: str
-    missing: Sequence[str] = ()  # until any loss is survived; these three as `Outlook` has them
+    # What is needed to survive any loss. This and the next two fields come from the autopilot.
+    missing: Sequence[str] = ()
     warnings: Sequence[str] = ()
     plans: Sequence[str] = ()
 
@@ -76,8 +77,11 @@ class RegionsOverview(NamedTuple):
 def build_overview(
     nodes: Sequence[RegionNode], observed: RegionObservations, outlook: ResilienceReport | None, *, here: str
 ) -> RegionsOverview:
-    """`outlook`: the autopilot's; a leader of an earlier release has none. `here`: the region of the node that was
-    asked. Regions with most voters come first."""
+    """Return the overview, with the regions that have the most voters first.
+
+    `outlook` comes from the autopilot, and is None if the leader runs an older release. `here` is the local node's
+    region.
+    """
     observed = observed if outlook is None else replace(observed, home=outlook.home)
     names = {node.site.region for node in nodes}
     rows = [
@@ -94,9 +98,8 @@ def build_overview(
     if outlook is None:
         fatal = fatal_regions(RegionVote(s.site.region, s.is_up, s.site.is_witness) for s in nodes if s.votes)
         return RegionsOverview(rows, not fatal, fatal, _verdict(fatal, observed))
-    missing = (
-        outlook.missing if observed.drill is None else ()
-    )  # nobody is to start what a drill has silenced
+    # Do not advise replacing nodes that a drill has isolated.
+    missing = outlook.missing if observed.drill is None else ()
     verdict = _verdict(outlook.fatal, observed)
     return RegionsOverview(
         rows, outlook.survives, outlook.fatal, verdict, missing, outlook.warnings, outlook.plans

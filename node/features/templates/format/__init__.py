@@ -1,5 +1,6 @@
-"""Templates: workflows that run as they are, with the places in them that a person fills in. Pure.
+"""The file format of templates and catalogues. This package does no I/O.
 
-`template.py` reads the folder of one. `index.py` is `catalogue.json`; `packed.py` makes of a catalogue what nodes keep,
-with a card for each template (`cards.py`) and the words that find it (`search.py`).
+A template is a runnable workflow with parameters that a user fills in. Start with `template.py`, which parses a
+template folder. `index.py` defines `catalogue.json`. `packed.py` converts a catalogue to the form that nodes store,
+with a gallery card for each template (`cards.py`) and a search index (`search.py`).
 """

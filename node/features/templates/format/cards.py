@@ -1,4 +1,4 @@
-"""What a gallery shows of a template, and what a template has to be to stand in one."""
+"""Builds the gallery card of a template, and validates that the template can be listed in a gallery."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.features.templates.format.template import Template, TemplateInvalid
 tags_max: Final = 20
 needs_max: Final = 100
 preview_steps_max: Final = 40
-"""A card has the first ones."""
+"""The preview on a card shows only this many steps, counted from the first."""
 _PREVIEW_EDGES_MAX: Final = 80
 _NAME_CHARS_MAX: Final = 100
 _CHARS_MAX: Final = {"title": 200, "description": 1000, "version": 50, "licence": 100, "withdrawn": 1000}
@@ -21,21 +21,21 @@ _TAG_CHARS_MAX: Final = 40
 
 
 class PreviewStep(Struct, frozen=True):
-    """`type` of a `task`: that of its step."""
+    """A step in a card's preview. For a `task` step, `type` is the step type that the task runs."""
 
     id: str
     type: str
 
 
 class PreviewEdge(Struct, frozen=True):
-    """Between two steps that are drawn."""
+    """An edge between two steps that are both in the preview."""
 
     source: str
     target: str
 
 
 class PreviewGraph(Struct, frozen=True):
-    """Enough for a small picture. `steps_total` counts also those that are left out."""
+    """The data for a thumbnail of a workflow. `steps_total` includes the omitted steps."""
 
     nodes: list[PreviewStep]
     edges: list[PreviewEdge]
@@ -43,7 +43,10 @@ class PreviewGraph(Struct, frozen=True):
 
 
 class TemplateCard(Struct, frozen=True):
-    """`withdrawn`: why; "": it is not."""
+    """The summary of a template that the gallery shows.
+
+    `withdrawn` is the reason why the template was withdrawn, or empty if it was not.
+    """
 
     name: str
     title: str
@@ -58,7 +61,10 @@ class TemplateCard(Struct, frozen=True):
 
 
 def build_card(template: Template) -> TemplateCard:
-    """Runs no schema and no expression, and needs no package. Raises TemplateInvalid."""
+    """Validate a template and return its card.
+
+    Evaluates no schemas or expressions, and needs no installed packages. Raises `TemplateInvalid`.
+    """
     name, about = template.name, template.about
     _check_metadata(template)
     check_readme(name, template.readme)
@@ -79,7 +85,7 @@ def build_card(template: Template) -> TemplateCard:
 
 
 def searchable_texts(card: TemplateCard) -> tuple[str, str, str]:
-    """What it is found by; see `search.index_of`."""
+    """Return the card's title, tags and remaining text, as `search.build_word_index` expects them."""
     types = " ".join(step.type for step in card.graph.nodes if "." in step.type)
     return (
         f"{card.title} {card.name}",
@@ -89,7 +95,7 @@ def searchable_texts(card: TemplateCard) -> tuple[str, str, str]:
 
 
 def check_readme(name: str, text: str) -> None:
-    """HTML that is shown as code is none. Raises TemplateInvalid."""
+    """Raise `TemplateInvalid` if the README contains HTML outside of code spans and code blocks."""
     if "<" not in text:
         return
     from markdown_it import MarkdownIt

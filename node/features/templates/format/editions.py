@@ -1,4 +1,7 @@
-"""Which state of a catalogue may follow which. Every replica decides by it, so it imports nothing of templates."""
+"""The rule for which edition of a catalogue may replace the current one.
+
+Every replica applies this rule, so this module imports no other template code.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +13,11 @@ REBUILD_INDEX_HINT: Final = "whoever keeps it runs `thaiyyal-node catalogues sea
 
 
 class CatalogueEdition(Struct, frozen=True, array_like=True):
-    """Which state of a catalogue this is. `number` and `expires_at` 0: it is a folder without an index. `digest`: of
-    what the index says, however that is laid out."""
+    """Identifies one revision of a catalogue.
+
+    `number` and `expires_at` are 0 for a folder without an index. `digest` covers the content of the index and does not
+    depend on its formatting.
+    """
 
     name: str
     number: int
@@ -20,7 +26,7 @@ class CatalogueEdition(Struct, frozen=True, array_like=True):
 
 
 def replacement_problem(new: CatalogueEdition, current: CatalogueEdition) -> str:
-    """Why it may not take the place of the one in use; "": it may."""
+    """Return the reason why `new` may not replace the current edition, or "" if it may."""
     if not (new.number and current.number):
         return ""
     if new.name != current.name:

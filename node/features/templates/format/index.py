@@ -1,6 +1,7 @@
-"""`catalogue.json`: a number that only rises, an expiry, and the SHA-256 of every file. And the bounds of a catalogue.
+"""The catalogue index, `catalogue.json`, and the size limits of a catalogue.
 
-A file that it does not name is never read: a repository may have whatever else it likes.
+The index holds an increasing edition number, an expiry time, and the SHA-256 of every file. Files that it does not list
+are never read, so a repository may contain other files too.
 """
 
 from __future__ import annotations
@@ -30,26 +31,29 @@ _MIB: Final = 1024 * 1024
 templates_max: Final = 10_000
 files_max: Final = 100_000
 catalogue_bytes_max: Final = 64 * _MIB
-"""Of the files of all templates."""
+"""The limit on the total size of all template files."""
 index_bytes_max: Final = 16 * _MIB
 signature_bytes_max: Final = 64 * 1024
 wheel_bytes_max: Final = 64 * _MIB
-"""Of a file under `packages/`: it is one payload."""
+"""The size limit of a file under `packages/`, which is stored as a single payload."""
 wheels_bytes_max: Final = 256 * _MIB
 wheels_max: Final = 500
 path_chars_max: Final = 255
 
-_LATEST: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)  # that RFC 3339 can say in UTC
+_LATEST: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)  # the latest UTC time in RFC 3339
 _INVALID_PATH_PART: Final = re.compile(r"^$|^\.|[\\:]")
 
 
 class CatalogueRefused(WorkflowError):
-    """Nothing of this state of a catalogue is taken. The text says why."""
+    """This edition of a catalogue is rejected as a whole. The message gives the reason."""
 
 
 class CatalogueIndex(Struct, frozen=True, kw_only=True):
-    """`name`: what its keeper calls it; it stays, so another catalogue of the same key cannot stand in for it. Keys
-    that a later release may bring are passed over."""
+    """The content of `catalogue.json`. Unknown keys are ignored for forward compatibility.
+
+    The maintainer chooses `name`. It must not change between editions, so that another catalogue that is signed with
+    the same key cannot be substituted for this one.
+    """
 
     format: int = FORMAT
     name: Annotated[str, Meta(max_length=200)] = ""
@@ -59,7 +63,7 @@ class CatalogueIndex(Struct, frozen=True, kw_only=True):
 
 
 def read_index(content: bytes) -> CatalogueIndex:
-    """Raises CatalogueRefused."""
+    """Parse and validate `catalogue.json`. Raises `CatalogueRefused`."""
     try:
         index = msgspec.json.decode(decode_text(content), type=CatalogueIndex)
     except (SourceInvalid, msgspec.DecodeError, RecursionError) as error:
@@ -73,13 +77,13 @@ def read_index(content: bytes) -> CatalogueIndex:
 
 
 def encode_index(index: CatalogueIndex) -> bytes:
-    """A line for each file, so that Git shows what has changed."""
+    """Serialize the index with one line per file, so that Git diffs are readable."""
     in_order = msgspec.structs.replace(index, files=dict(sorted(index.files.items())))
     return msgspec.json.format(msgspec.json.encode(in_order), indent=2) + b"\n"
 
 
 def edition_of(files: Mapping[str, str], index: CatalogueIndex | None = None) -> CatalogueEdition:
-    """`files`: the SHA-256 of each."""
+    """Return the edition of a catalogue. `files` maps each path to its SHA-256."""
     head = (index.name, index.number, min(index.expires, _LATEST).timestamp()) if index else ("", 0, 0.0)
     return CatalogueEdition(
         *head, hashlib.sha256(msgspec.json.encode([head, sorted(files.items())])).hexdigest()
@@ -87,14 +91,17 @@ def edition_of(files: Mapping[str, str], index: CatalogueIndex | None = None) ->
 
 
 def check_not_expired(index: CatalogueIndex, now: float) -> None:
-    """Raises CatalogueRefused."""
+    """Raise `CatalogueRefused` if the index has expired."""
     if index.expires.timestamp() <= now:
         when = index.expires.isoformat(timespec="seconds")
         raise CatalogueRefused(f"its index has expired on {when}: {REBUILD_INDEX_HINT}")
 
 
 def check_paths(paths: Collection[str]) -> None:
-    """They stay within the folder, and mean the same on every disk. Raises CatalogueRefused."""
+    """Check that the paths stay inside the catalogue folder and are portable across file systems.
+
+    Also enforces the limits on the number of files, wheels and templates. Raises `CatalogueRefused`.
+    """
     if len(paths) > files_max:
         raise CatalogueRefused(f"it has {len(paths):,} files, and may have {files_max:,} (limit: files_max)")
     spelled: dict[str, str] = {}
@@ -128,32 +135,32 @@ def check_paths(paths: Collection[str]) -> None:
 
 
 def is_package_file(path: str) -> bool:
-    """Else it is of a template."""
+    """Return whether the path is under `packages/`. All other listed files belong to templates."""
     return path.startswith(f"{PACKAGES}/")
 
 
 def bytes_max_of(path: str) -> int:
-    """Of any file of a catalogue."""
+    """Return the size limit of the catalogue file at `path`."""
     own = {INDEX: index_bytes_max, SIGNATURE: signature_bytes_max}
     return own.get(path, wheel_bytes_max if is_package_file(path) else FILE_BYTES_MAX)
 
 
 def file_too_large_error(path: str) -> CatalogueRefused:
-    """For a file that has more than `bytes_max_of`."""
+    """Return the error for a file that exceeds `bytes_max_of`."""
     return CatalogueRefused(
         f"{path} has more than {bytes_max_of(path):,} bytes, which is the limit of such a file"
     )
 
 
 class CatalogueSizeCounter:
-    """What the files of one catalogue have together."""
+    """Adds up the file sizes of one catalogue and enforces the size limits."""
 
     def __init__(self) -> None:
         self.template_bytes = 0
         self.package_bytes = 0
 
     def count(self, path: str, size: int) -> None:
-        """Raises CatalogueRefused."""
+        """Add a file's size to the totals. Raises `CatalogueRefused` if a limit is exceeded."""
         if size > bytes_max_of(path):
             raise file_too_large_error(path)
         if is_package_file(path):
@@ -171,7 +178,7 @@ class CatalogueSizeCounter:
 
 
 def check_file(path: str, content: bytes, digest: str) -> None:
-    """Raises CatalogueRefused, with the cause where that can be told."""
+    """Raise `CatalogueRefused` if the content does not match the digest, naming the cause if known."""
     if hashlib.sha256(content).hexdigest() == digest:
         return
     if any(hashlib.sha256(each).hexdigest() == digest for each in line_ending_variants(content)):
@@ -187,13 +194,13 @@ def check_file(path: str, content: bytes, digest: str) -> None:
 
 
 def line_ending_variants(content: bytes) -> tuple[bytes, bytes]:
-    """As Git may have found it before it converted them."""
+    """Return the content with LF and with CRLF line endings, to undo a conversion by Git."""
     plain = content.replace(b"\r\n", b"\n")
     return plain, plain.replace(b"\n", b"\r\n")
 
 
 def line_endings_error(path: str) -> CatalogueRefused:
-    """For a file that would match with its former ones."""
+    """Return the error for a file that would match if it had its original line endings."""
     return CatalogueRefused(
         f"the line ends of {path} were converted after sealing (CRLF and LF), as Git does by core.autocrlf: put "
         "`* -text` into .gitattributes, run `git add --renormalize .`, and seal again"

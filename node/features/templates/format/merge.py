@@ -1,7 +1,7 @@
-"""A workflow and a newer template as one: the template then, the template now, and the workflow as it stands.
+"""Updates a workflow by a three-way merge of the old template, the new template and the workflow.
 
-The merge is that of workflow/versions/merging.py, which keeps the person's side at each conflict. Where the template's
-is chosen, the person's side is made equal to it there, and all is merged again.
+The merge (node/language/versions/three_way_merge.py) takes the user's side of every conflict. Where the user chooses
+the template's side, that value is copied to the user's side and the merge is repeated.
 """
 
 from __future__ import annotations
@@ -44,17 +44,20 @@ from node.language.versions.three_way_merge import MergeConflict, merge_definiti
 
 Side = Literal["mine", "template"]
 ALL: Final = "*"
-"""Among the choices: for every conflict that has none of its own."""
+"""The key in `choices` that applies to every conflict without a choice of its own."""
 _EDGE_FIELD: Final = " of the edge from "
 _SIDE_LABELS: Final = {"ours": "you", "theirs": "the template"}
 
 
 class TemplateUpdateError(WorkflowError):
-    """The text says why, and what to do."""
+    """The workflow cannot be updated. The message gives the reason and the remedy."""
 
 
 class UpdateConflict(NamedTuple):
-    """A conflict. `key`: `STEP`, `STEP.FIELD` or `workflow.FIELD`. `chosen` None: a person has yet to."""
+    """A merge conflict and its resolution.
+
+    `key` is `STEP`, `STEP.FIELD` or `workflow.FIELD`. `chosen` is None until the user picks a side.
+    """
 
     key: str
     why: str
@@ -64,8 +67,11 @@ class UpdateConflict(NamedTuple):
 
 
 class TemplateUpdate(NamedTuple):
-    """Trees have `Number`s (layout.py). `workflow` has the person's side where nothing is chosen. `plain`: the template
-    now with the answers. `schedule`: what it suggests, if that has changed."""
+    """The result of merging a newer template into a workflow.
+
+    Merged trees hold numbers as `Number` (layout.py). `workflow` has the user's side of unresolved conflicts. `plain`
+    is the new template with the answers filled in. `schedule` is the template's suggested schedule, if it has changed.
+    """
 
     workflow: Tree
     plain: Tree
@@ -87,8 +93,13 @@ def merge_template_update(
     answers: Mapping[str, Any],
     choices: Mapping[str, Side],
 ) -> TemplateUpdate:
-    """`answers` go before those of then. The answer to a parameter that has vanished counts as the person's own change:
-    it stays, or is a conflict. Raises CannotUpdate, OriginInvalid, AnswersInvalid, TemplateInvalid."""
+    """Merge a newer template into the workflow in `payload`.
+
+    `answers` override the stored answers. The answer to a removed parameter counts as the user's own edit, so it either
+    stays or causes a conflict.
+
+    Raises `TemplateUpdateError`, `OriginInvalid`, `AnswersInvalid` or `TemplateInvalid`.
+    """
     old_template, parameters = base_template(origin), parameters_of(new_template)
     retained_answers = {
         name: value for name, value in origin.answers.items() if name in new_template.about.parameters
@@ -124,14 +135,17 @@ def merge_template_update(
 
 
 def _is_added_by_registration(change: DefinitionChange) -> bool:
-    """The cluster writes the versions of packages into it."""
+    """Return whether the change is a package version that the cluster pinned at registration."""
     return change.of == "workflow" and change.kind == "added" and change.field.split(".")[0] == "packages"
 
 
 def _merge_with_choices(
     base: Tree, ours: Tree, theirs: Tree, choices: Mapping[str, Side]
 ) -> tuple[Tree, list[UpdateConflict]]:
-    """A choice may bring conflicts of its own, such as with what reads a step that goes."""
+    """Merge repeatedly until all choices are applied, and return the result and the conflicts.
+
+    A choice can cause new conflicts, for example when it removes a step that another step reads.
+    """
     ours, settled = copy.deepcopy(ours), dict[str, UpdateConflict]()
     while True:
         tree, conflicts = merge_definitions(base, ours, theirs)
@@ -160,7 +174,7 @@ def _describe_conflict(conflict: MergeConflict, choices: Mapping[str, Side]) -> 
 
 
 def _accept_theirs(ours: Tree, theirs: Tree, conflict: MergeConflict) -> None:
-    """Changes `ours`."""
+    """Resolve a conflict in the template's favour by modifying `ours` in place."""
     id, field = conflict.step, conflict.field.removeprefix("order of ")
     if not id:
         _take_field(ours, theirs, field)
@@ -175,7 +189,7 @@ def _accept_theirs(ours: Tree, theirs: Tree, conflict: MergeConflict) -> None:
 
 
 def _take_field(ours: Tree, theirs: Tree, dotted: str) -> None:
-    """Keys may have points in them."""
+    """Copy the field at a dotted path from `theirs` to `ours`. Keys may contain dots."""
     for key in ours | theirs:
         if key == dotted:
             _take_key(ours, theirs, key)
@@ -207,7 +221,10 @@ def _take_step(ours: Tree, theirs: Tree, id: str, *, with_edges: bool) -> None:
 
 
 def _drop_bypass(tree: Tree, id: str, *, reference: Tree) -> None:
-    """Who removed the step has joined its neighbours. As it stays, these edges go: they would feed a step twice."""
+    """Remove the edges that bypass a step which one side deleted but the merge retains.
+
+    The side that deleted the step connected its neighbours directly. Those edges would now feed a step twice.
+    """
     reference_edges = edges_of(reference)
     upstream, downstream = (
         {key.source for key in reference_edges if key.target == id},
@@ -222,7 +239,10 @@ def _drop_bypass(tree: Tree, id: str, *, reference: Tree) -> None:
 
 
 def _take_edges(ours: Tree, theirs: Tree, id: str, ends: tuple[str, ...]) -> None:
-    """Theirs stand where they do there: the order of edges is that of a step's inputs."""
+    """Replace the step's edges with those of `theirs`, in the same positions.
+
+    The positions matter because the order of edges determines the order of a step's inputs.
+    """
     own = {key: edge for key, edge in edges_of(ours).items() if all(edge[end] != id for end in ends)}
     edges = list(own.items())
     place = 0

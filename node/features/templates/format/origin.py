@@ -1,8 +1,8 @@
-"""`_template` beside `nodes`: what a workflow is made from. The loaders pass over it.
+"""The top-level `_template` key, which records the template that a workflow was created from.
 
-It has the template of then, too (`base`): a catalogue moves on and old versions of a workflow are dropped, but this
-goes wherever the workflow goes, into Git and to another cluster. It is one text, so that no tool takes its steps for
-those of the workflow, and a difference shows it as one line.
+Workflow loaders ignore the key. It includes a snapshot of the template (`base`), because catalogues change and old
+workflow versions are dropped, while this key travels with the workflow into Git and to other clusters. The snapshot is
+a single string, so that no tool mistakes its steps for the workflow's own, and a diff shows it as one line.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from node.features.templates.format.template import FILE_BYTES_MAX, Template, Te
 from node.language.errors import WorkflowError
 
 KEY: Final = "_template"
-_BASE_BYTES_MAX: Final = 8 * FILE_BYTES_MAX  # two files, whose characters may have become escapes
+_BASE_BYTES_MAX: Final = 8 * FILE_BYTES_MAX  # two files, which JSON escaping may enlarge
 
 
 class OriginInvalid(WorkflowError):
-    """Somebody has changed `_template` by hand."""
+    """The `_template` key cannot be read because it was edited by hand."""
 
     def __init__(self, reason: object) -> None:
         advice = "Take it from an earlier version (`thaiyyal-node workflows show ID@VERSION`)"
@@ -33,7 +33,11 @@ class OriginInvalid(WorkflowError):
 
 
 class TemplateOrigin(Struct, frozen=True):
-    """`answers`: only those that were given; other places follow the template. `base`: JSON, zlib, base64."""
+    """The template and parameter values that a workflow was created from.
+
+    `answers` holds only the values that the user gave; other parameters follow the template's defaults. `base` is the
+    template snapshot as JSON, compressed with zlib and encoded as base64.
+    """
 
     catalogue: str
     name: str
@@ -52,7 +56,7 @@ class _BaseTemplate(Struct):
 def instantiate_template(
     catalogue: str, template: Template, answers: Mapping[str, Any], workflow_id: str
 ) -> FilledTemplate:
-    """The workflow to be registered, and its schedule. Raises TemplateInvalid."""
+    """Return the workflow to register, with its origin, and its schedule. Raises `TemplateInvalid`."""
     workflow, schedule = with_workflow_id(fill_template(template, answers), workflow_id)
     return FilledTemplate(
         workflow | {KEY: msgspec.to_builtins(build_origin(catalogue, template, answers))}, schedule
@@ -60,14 +64,14 @@ def instantiate_template(
 
 
 def with_workflow_id(made: FilledTemplate, workflow_id: str) -> FilledTemplate:
-    """Under this id, and without the origin that a template may have itself."""
+    """Set the workflow ID in the workflow and schedule, and drop any origin that the template itself has."""
     workflow = {key: value for key, value in made.workflow.items() if key != KEY}
     schedule = made.schedule and {"workflow": workflow_id} | made.schedule | {"workflow": workflow_id}
     return FilledTemplate(workflow | {"workflow_id": workflow_id}, schedule)
 
 
 def build_origin(catalogue: str, template: Template, answers: Mapping[str, Any]) -> TemplateOrigin:
-    """Of what is made from it with these answers."""
+    """Return the origin of a workflow that is created from `template` with these answers."""
     about = template.about
     places = {
         name: {key: each[key] for key in ("at", "format") if key in each}
@@ -79,7 +83,10 @@ def build_origin(catalogue: str, template: Template, answers: Mapping[str, Any])
 
 
 def read_template_origin(payload: bytes) -> TemplateOrigin | None:
-    """None: it is made from no template. Nothing else of the JSON is built. Raises OriginInvalid."""
+    """Return the origin in a workflow's JSON, or None if it was not created from a template.
+
+    The rest of the JSON is skipped without building objects. Raises `OriginInvalid`.
+    """
     if f'"{KEY}"'.encode() not in payload:
         return None
     try:
@@ -93,7 +100,7 @@ class _OriginEnvelope(Struct):
 
 
 def base_template(origin: TemplateOrigin) -> Template:
-    """As far as `filled` needs it. Raises OriginInvalid."""
+    """Restore the template snapshot, with only the parts that `fill_template` needs. Raises `OriginInvalid`."""
     try:
         text = zlib.decompressobj().decompress(base64.b64decode(origin.base), _BASE_BYTES_MAX)
         base = msgspec.convert(json.loads(text), _BaseTemplate)

@@ -1,6 +1,6 @@
-"""A catalogue as nodes keep it: its `Contents`, which a gallery has in memory, and pieces with the files of templates.
+"""The stored form of a catalogue: a table of contents, and chunks that hold the template files.
 
-Both are stored, and read by later releases: new fields have defaults.
+The gallery holds the `CatalogueContents` in memory. Later releases read both stored forms, so new fields need defaults.
 """
 
 from __future__ import annotations
@@ -17,14 +17,18 @@ from node.features.templates.format.search import WordIndex, build_word_index
 from node.features.templates.format.template import TemplateInvalid, read_template
 
 template_bytes_max: Final = 8 * 1024 * 1024
-"""Of the files of one: a node reads them for whoever opens it."""
-_CHUNK_BYTES: Final = 512 * 1024  # what is read to open one template
+"""The limit on the total size of one template's files, which a node reads whenever a user opens it."""
+_CHUNK_BYTES: Final = 512 * 1024  # one chunk is read to open a template
 _REASON_CHARS_MAX: Final = 500
 
 
 class CatalogueEntry(Struct, frozen=True, array_like=True, gc=False):
-    """One template. `wants`: what makes it ready, also for the workflows that it calls: `package NAME`,
-    `connection TYPE`, `python STEP`. `card`: its JSON, compressed. `piece`, `begin`, `end`: where its files are."""
+    """One template in a packed catalogue.
+
+    `wants` lists the prerequisites of the template and of the workflows that it calls, as `package NAME`,
+    `connection TYPE` or `python STEP`. `card` is its card as compressed JSON. Its files are the bytes from `begin` to
+    `end` of the chunk with the index `piece`.
+    """
 
     name: str
     version: str
@@ -39,16 +43,19 @@ class CatalogueEntry(Struct, frozen=True, array_like=True, gc=False):
     end: int
 
     def card_object(self) -> dict[str, Any]:
-        """The fields of its `Card`."""
+        """Return the fields of the `TemplateCard` as a dict."""
         return msgspec.json.decode(zlib.decompress(self.card), type=dict[str, Any])
 
     def files_in(self, chunk: bytes) -> dict[str, bytes]:
-        """By their paths within its folder."""
+        """Extract the template's files from its chunk, keyed by their paths in the template folder."""
         return msgspec.msgpack.decode(zlib.decompress(chunk[self.begin : self.end]), type=dict[str, bytes])
 
 
 class CatalogueContents(Struct, frozen=True):
-    """`entries` are in order of names. `left_out`: why, by the names of folders that are no valid templates."""
+    """The table of contents of a packed catalogue.
+
+    `entries` is sorted by name. `left_out` maps each folder that is not a valid template to the reason.
+    """
 
     entries: list[CatalogueEntry]
     words: WordIndex
@@ -56,7 +63,7 @@ class CatalogueContents(Struct, frozen=True):
 
 
 def pack_catalogue(files: Mapping[str, bytes]) -> tuple[CatalogueContents, list[bytes]]:
-    """`files`: of all templates, by their paths in the catalogue. With the pieces."""
+    """Return the table of contents and the chunks for all template files, given by catalogue path."""
     folders: dict[str, dict[str, bytes]] = {}
     for path in sorted(files):
         name, _, within = path.partition("/")
@@ -88,7 +95,7 @@ def pack_catalogue(files: Mapping[str, bytes]) -> tuple[CatalogueContents, list[
 def available_prerequisites(
     *, pins: Iterable[str], connection_types: Iterable[str], python: Iterable[str]
 ) -> frozenset[str]:
-    """What a tenant has, in the words of `Entry.wants`."""
+    """Return the resources that a tenant has, in the format of `CatalogueEntry.wants`."""
     packages = (f"package {each}" for pin in pins for each in (pin, pin.partition("==")[0]))
     others = (*(f"connection {each}" for each in connection_types), *(f"python {each}" for each in python))
     return frozenset((*packages, *others))
@@ -101,11 +108,10 @@ def _read_card(name: str, files: Mapping[str, bytes]) -> TemplateCard:
     try:
         template = read_template(name, files)
         card = build_card(template)
-        msgspec.json.encode(
-            [card, template.about, template.workflow, template.samples]
-        )  # as it will be shown
+        # checks that it can be served as JSON
+        msgspec.json.encode([card, template.about, template.workflow, template.samples])
     except (RecursionError, TypeError, ValueError, LookupError, AttributeError, OverflowError) as error:
-        # Nothing has loaded this workflow, so any field may have any form.
+        # The workflow has not been validated, so any field may have any type.
         text = f"{name} cannot be read ({type(error).__name__})"
         raise TemplateInvalid(
             f"{text}: see what `thaiyyal-node validate` says of its workflow.json"

@@ -1,13 +1,15 @@
-"""The parameters of a template: where their places are, which answers they take, and the workflow with these in it.
+"""Parses template parameters, validates the user's answers, and fills them into the workflow.
 
-| place | |
-| --- | --- |
-| `STEP.FIELD`, `STEP.FIELD.0.to` | in the data of a step |
-| `STEP.policy.retry.max_attempts`, `policy.rate.limit` | in the policy of a step, or of the workflow |
-| `inputs.NAME` | the default of an input |
-| `schedule.when.cron` | in the `schedule` of template.json |
+Each parameter names one or more targets, which receive its value:
 
-`checked` and `read_typed` run the schemas, and so the regular expressions, of strangers: not on a node's event loop.
+    STEP.FIELD, STEP.FIELD.0.to       in the data of a step
+    STEP.policy.retry.max_attempts    in the policy of a step
+    policy.rate.limit                 in the policy of the workflow
+    inputs.NAME                       the default of an input
+    schedule.when.cron                in the `schedule` of template.json
+
+`validate_answers` and `parse_answer` evaluate untrusted schemas, including their regular expressions. Do not call them
+on a node's event loop.
 """
 
 from __future__ import annotations
@@ -28,25 +30,25 @@ from node.language.errors import WorkflowError
 from node.language.policies.policy import FLOW_FIELDS
 
 PARAMETERS_MAX: Final = 100
-TARGETS_MAX: Final = 100  # of one parameter
-_DEPTH_MAX: Final = 32  # of a place
+TARGETS_MAX: Final = 100  # per parameter
+_DEPTH_MAX: Final = 32  # of a target path
 ANSWERS_BYTES_MAX: Final = 256 * 1024
 _NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,63}")
 _EXECUTABLE_FORMATS: Final = ("expression", "code")
-"""The values of `format` by which a template says that an answer is meant to be run."""
+"""The `format` values with which a template declares that an answer is meant to be executed."""
 _CODE_FIELDS: Final = frozenset(
     {(system, field) for system in ("mysql", "postgres", "sqlite") for field in ("sql", "where")}
     | {("graphql", "query"), ("graphql", "mutation"), ("redis", "command"), ("redis", "commands")}
     | {("ssh", "command"), ("jq", "program"), ("jsonata", "expression"), ("javascript", "code")}
 )
-"""Of the project's own packages."""
+"""The (system, field) pairs of first-party packages whose values are executed as code."""
 _BOOLEAN_WORDS: Final = {"true": True, "yes": True, "y": True, "false": False, "no": False, "n": False}
 
 Path = tuple[str | int, ...]
 
 
 class AnswersInvalid(WorkflowError):
-    """`problems`: by the names of the parameters."""
+    """Some parameter values are invalid. `problems` maps parameter names to error messages."""
 
     def __init__(self, problems: Mapping[str, str]) -> None:
         super().__init__("; ".join(f"{name}: {text}" for name, text in problems.items()))
@@ -54,8 +56,11 @@ class AnswersInvalid(WorkflowError):
 
 
 class TemplateParameter(Struct, frozen=True, omit_defaults=True):
-    """`default`: what the workflow has at its first place; of a `required` one that is only an `example`. `connection`:
-    the type of the connection that it names, `*` where that is not known."""
+    """A value that the user supplies when creating a workflow from a template.
+
+    The workflow's value at the first target is the `default`, or only an `example` if the parameter is `required`. If
+    the value names a connection, `connection` is its type, or `*` if the type is unknown.
+    """
 
     name: str
     title: str
@@ -69,28 +74,28 @@ class TemplateParameter(Struct, frozen=True, omit_defaults=True):
 
 
 class FilledTemplate(NamedTuple):
-    """A template with the answers in their places."""
+    """A template's workflow and schedule with the answers filled in."""
 
     workflow: Tree
     schedule: Tree | None
 
 
 class _Target(NamedTuple):
-    path: Path  # from {"workflow": …, "schedule": …}
+    path: Path  # relative to {"workflow": …, "schedule": …}
     has_templates: bool = False
     is_executable: bool = False  # an expression, or code
     connection: str = ""
 
 
 class _ClaimedTargets:
-    """The places of parameters so far, and all that lies around them."""
+    """Tracks the targets that parameters have claimed, and their ancestors, to detect overlaps."""
 
     def __init__(self) -> None:
         self._targets: dict[Path, str] = {}
         self._ancestors: dict[Path, str] = {}
 
     def claim(self, path: Path, name: str) -> str:
-        """The parameter that has it already, or something in it or around it; "": none."""
+        """Claim `path` and return "", or return the name of the parameter whose target overlaps it."""
         prefixes = [path[:depth] for depth in range(1, len(path) + 1)]
         if other := self._ancestors.get(path) or next(filter(None, map(self._targets.get, prefixes)), ""):
             return other
@@ -100,7 +105,10 @@ class _ClaimedTargets:
 
 
 def parameters_of(template: Template) -> list[TemplateParameter]:
-    """In the order of template.json. Raises TemplateInvalid. Runs no schema."""
+    """Return the template's parameters in the order of template.json.
+
+    Does not evaluate their schemas. Raises `TemplateInvalid`.
+    """
     declared, found = template.about.parameters, []
     if len(declared) > PARAMETERS_MAX:
         raise TemplateInvalid(f"{template.name}/template.json: more than {PARAMETERS_MAX} parameters")
@@ -115,7 +123,7 @@ def parameters_of(template: Template) -> list[TemplateParameter]:
 
 
 def check_schemas(template: Template) -> None:
-    """Raises TemplateInvalid unless each parameter has a JSON Schema that takes its default."""
+    """Raise `TemplateInvalid` unless each parameter has a valid JSON Schema that accepts its default."""
     for each in parameters_of(template):
         problem = _problem_with(each, each.default)
         if problem:
@@ -123,14 +131,20 @@ def check_schemas(template: Template) -> None:
 
 
 def parse_answer(parameter: TemplateParameter, text: str) -> Any:
-    """What somebody has typed, as the value that its schema takes: `007` stays a text where that is asked for. An array
-    is JSON, or its elements between commas. What fits no reading stays as typed, for `checked` to refuse."""
+    """Convert text that a user typed to a value that the parameter's schema accepts.
+
+    For example, `007` stays a string if the schema expects one. An array is given as JSON or as comma-separated
+    elements. If no interpretation is valid, the most likely one is returned for `validate_answers` to reject.
+    """
     candidates = list(_interpretations(parameter.schema, text, parameter.default, parameter.example))
     return next((each for each in candidates if not _problem_with(parameter, each)), candidates[0])
 
 
 def validate_answers(parameters: list[TemplateParameter], answers: Mapping[str, Any]) -> Tree:
-    """The answers in the order of the parameters. Raises AnswersInvalid; for none that is only missing."""
+    """Validate the answers and return them in parameter order.
+
+    Raises `AnswersInvalid`. A missing answer is not an error here.
+    """
     by_name, problems = {each.name: each for each in parameters}, {}
     if len(json.dumps(answers)) > ANSWERS_BYTES_MAX:
         raise AnswersInvalid({"answers": "they have more than 256 KiB; give big values as inputs of a run"})
@@ -149,12 +163,15 @@ def validate_answers(parameters: list[TemplateParameter], answers: Mapping[str, 
 def missing_parameters(
     parameters: list[TemplateParameter], answers: Mapping[str, Any]
 ) -> list[TemplateParameter]:
-    """The required ones without an answer."""
+    """Return the required parameters that have no answer."""
     return [each for each in parameters if each.required and each.name not in answers]
 
 
 def fill_template(template: Template, answers: Mapping[str, Any]) -> FilledTemplate:
-    """Of answers that are `checked`. Places without one stay as they are. Raises TemplateInvalid."""
+    """Return the workflow and schedule with the answers written to their targets.
+
+    The answers must have passed `validate_answers`. Targets without an answer are unchanged. Raises `TemplateInvalid`.
+    """
     original = _document(template)
     document, steps = copy.deepcopy(original), _step_indexes(original)
     for parameter in parameters_of(template):
@@ -168,7 +185,7 @@ def fill_template(template: Template, answers: Mapping[str, Any]) -> FilledTempl
 
 
 def target_path(at: str, document: Tree) -> Path:
-    """To a place, within `{"workflow": …, "schedule": …}`. Empty where there is no such place."""
+    """Return the path of a target in `{"workflow": …, "schedule": …}`, or () if it does not exist."""
     try:
         return _resolve_target(at, document, _step_indexes(document)).path
     except ValueError:
@@ -176,7 +193,7 @@ def target_path(at: str, document: Tree) -> Path:
 
 
 def is_executable_at(at: str, document: Tree) -> bool:
-    """Of a place that there is: is it an expression, or code?"""
+    """Return whether a target holds an expression or code. The target must exist."""
     return _resolve_target(at, document, _step_indexes(document)).is_executable
 
 
@@ -185,7 +202,7 @@ def _document(template: Template) -> Tree:
 
 
 def _step_indexes(document: Tree) -> dict[str, int]:
-    """Of the steps, by their ids."""
+    """Map each step ID to its index in `nodes`."""
     nodes = document["workflow"].get("nodes")
     listed = enumerate(nodes if isinstance(nodes, list) else ())
     return {str(step.get("id")): at for at, step in listed if isinstance(step, dict)}
@@ -207,7 +224,7 @@ def _parse_parameter(
         raise ValueError("its default is what the workflow has at its place; take `default` out")
     required = written.get("required")
     schema = {key: each for key, each in written.items() if key != "at"}
-    if type(required) is bool:  # an array is JSON Schema's own word
+    if type(required) is bool:  # an array would be JSON Schema's own `required` keyword
         del schema["required"]
     _reject_remote_refs(schema)
     targets = [_resolve_target(each, document, steps) for each in at]
@@ -235,7 +252,7 @@ def _parse_parameter(
 
 
 def _resolve_target(at: str, document: Tree, steps: Mapping[str, int]) -> _Target:
-    """Raises ValueError."""
+    """Resolve a dotted target such as `STEP.FIELD`. Raises `ValueError`."""
     if at.count(".") >= _DEPTH_MAX:
         raise ValueError(f"{at[:200]} lies more than {_DEPTH_MAX} levels deep")
     workflow, (word, _, rest) = document["workflow"], at.partition(".")
@@ -260,7 +277,7 @@ def _resolve_target(at: str, document: Tree, steps: Mapping[str, int]) -> _Targe
 
 
 def _has_key(path: Path) -> bool:
-    """Within a policy or a schedule: is it a `key`, which is computed, or an object that takes one?"""
+    """Return whether a policy or schedule path leads to a computed `key`, or an object that takes one."""
     return bool(path) and path[0] in FLOW_FIELDS and path[1:] in ((), ("key",))
 
 
@@ -269,7 +286,8 @@ def _schedule_target(schedule: Tree, path: Path) -> _Target:
         return _Target((), has_templates=path[0] == "inputs", is_executable=_has_key(path))
     if len(path) > 2:
         return _package_target(str(path[1]), path[2:])
-    is_trigger = any("." in str(name) for name in path[1:] or schedule["when"])  # with all its code
+    # a whole trigger may contain code
+    is_trigger = any("." in str(name) for name in path[1:] or schedule["when"])
     return _Target((), is_executable=is_trigger)
 
 
@@ -295,7 +313,10 @@ def _package_target(step_type: str, path: Path) -> _Target:
 
 
 def path_in(value: Any, dotted: str) -> Path:
-    """Empty where it leads nowhere. Keys may have points in them, as `kafka.messages` has: the longest counts."""
+    """Resolve a dotted path in `value`, or return () if it does not exist.
+
+    Keys may contain dots, as `kafka.messages` does. The longest matching key wins.
+    """
     path: list[str | int] = []
     while True:
         word = dotted.partition(".")[0]
@@ -311,7 +332,7 @@ def path_in(value: Any, dotted: str) -> Path:
 
 
 def _prefixes(dotted: str) -> Iterator[str]:
-    """Itself, and what stands before each point; the longest first."""
+    """Yield the string and each prefix that ends before a dot, longest first."""
     end = len(dotted)
     while end >= 0:
         yield dotted[:end]
@@ -319,7 +340,7 @@ def _prefixes(dotted: str) -> Iterator[str]:
 
 
 def value_at(value: Any, path: Path) -> Any:
-    """Of a path that leads somewhere."""
+    """Return the value at `path`, which must exist."""
     for key in path:
         value = value[key]
     return value
@@ -334,7 +355,7 @@ def _reject_remote_refs(schema: Any) -> None:
 
 
 def _problem_with(parameter: TemplateParameter, value: Any) -> str:
-    """Empty where there is none."""
+    """Return the validation error for the parameter's schema or the value, or "" if both are valid."""
     from jsonschema import Draft202012Validator, FormatChecker, SchemaError
     from jsonschema.exceptions import best_match
     from referencing import Registry
@@ -351,7 +372,7 @@ def _problem_with(parameter: TemplateParameter, value: Any) -> str:
         return f"its schema is no JSON Schema: {wrong.message[:300]}"
     except MemoryError:
         raise
-    except Exception:  # a $ref may lead to anything, and what jsonschema then raises has no common base
+    except Exception:  # a $ref can point to anything, and the resulting errors have no common base class
         return "its schema is no JSON Schema: a $ref leads to none or in a circle, or a pattern is wrong"
     if error is not None:
         return "".join(f"at {key}: " for key in list(error.absolute_path)[-1:]) + str(error.message[:300])
@@ -361,7 +382,10 @@ def _problem_with(parameter: TemplateParameter, value: Any) -> str:
 
 
 def _interpretations(schema: Tree, text: str, *examples: Any) -> Iterator[Any]:
-    """The likeliest first; never none. Without a `type` the value in the workflow tells."""
+    """Yield at least one value that the text could mean, the most likely first.
+
+    If the schema has no `type`, the type is inferred from the value in the workflow.
+    """
     written = schema.get("type")
     kinds = [written] if isinstance(written, str) else written if isinstance(written, list) else []
     is_text = "string" in kinds if kinds else any(isinstance(each, str) for each in examples)

@@ -1,7 +1,7 @@
-"""What a cluster has to have for a workflow, read from its steps. No package need be installed, nor the workflow valid.
+"""Derives from a workflow's steps which packages, connections and secrets the cluster must have.
 
-The types of the project's own packages are known here by their names. For others a description of the package tells
-more, where one is at hand.
+The packages need not be installed, and the workflow need not be valid. Step types of first-party packages are
+recognized by name. For other packages, the package description is used if it is available.
 """
 
 from __future__ import annotations
@@ -26,11 +26,14 @@ FIRST_PARTY_SYSTEMS: Final = frozenset(
     {"graphql", "javascript", "jq", "jsonata", "kafka", "llm", "mail", "mqtt", "mysql", "postgres"}
     | {"rabbitmq", "redis", "s3", "slack", "sqlite", "ssh", "tables", "teams"}
 )
-"""The step types `SYSTEM.…` are those of the package `thaiyyal-SYSTEM`."""
+"""Step types named `SYSTEM.…` belong to the package `thaiyyal-SYSTEM`."""
 
 
 class RequiredConnection(Struct, frozen=True):
-    """`type` "": its package is not known. `steps` name it; `schedule` stands for the trigger."""
+    """A connection that a workflow refers to.
+
+    `type` is empty if its package is unknown. `steps` lists the steps that use it, where `schedule` means the trigger.
+    """
 
     name: str
     type: str
@@ -38,9 +41,13 @@ class RequiredConnection(Struct, frozen=True):
 
 
 class WorkflowRequirements(Struct, frozen=True):
-    """All sorted. `packages`: `NAME`, or `NAME==VERSION` where the workflow says so. `clients`: what `http` steps name,
-    a connection of type http or a named client of the node. `python`: step types that come by `--load`. `systems`:
-    words for filters, such as `postgres`, `mail` and `http`."""
+    """The resources that a workflow needs in a cluster. Every field is sorted.
+
+    - `packages`: `NAME`, or `NAME==VERSION` if the workflow pins the version.
+    - `clients`: the `client` values of `http` steps. Each is an `http` connection or a client configured on the node.
+    - `python`: step types that are loaded with `--load`.
+    - `systems`: keywords for filtering, such as `postgres`, `mail` and `http`.
+    """
 
     connections: tuple[RequiredConnection, ...] = ()
     packages: tuple[str, ...] = ()
@@ -52,7 +59,7 @@ class WorkflowRequirements(Struct, frozen=True):
 
 
 class CustomTypeUse(NamedTuple):
-    """A step, or a trigger, whose type is not built in. `fields`: what its function is given."""
+    """A step or trigger whose type is not built in. `fields` holds the arguments of its function."""
 
     step: str
     type: str
@@ -62,7 +69,7 @@ class CustomTypeUse(NamedTuple):
 def workflow_requirements(
     workflow: Tree, schedule: Tree | None = None, described: Iterable[PackageDescription] = ()
 ) -> WorkflowRequirements:
-    """`schedule`: what starts it; its trigger needs a package and a connection too."""
+    """Return the requirements of a workflow and of the trigger in its `schedule`."""
     known = list(described)
     connections: dict[tuple[str, str], list[str]] = {}
     packages, python, systems = set(), set(), set()
@@ -88,7 +95,7 @@ def workflow_requirements(
 
 
 def connection_type_of(step_type: str, described: Iterable[PackageDescription] = ()) -> str:
-    """That a step or a trigger takes, if it takes one. "": not known."""
+    """Return the connection type that a step or trigger type would take, or "" if it is unknown."""
     for package in described:
         if found := package.steps.get(step_type) or package.triggers.get(step_type):
             return found.connection
@@ -99,7 +106,7 @@ def connection_type_of(step_type: str, described: Iterable[PackageDescription] =
 
 
 def custom_type_uses(workflow: Tree, schedule: Tree | None = None) -> Iterator[CustomTypeUse]:
-    """In the order of the steps, the trigger last."""
+    """Yield the steps whose types are not built in, in order, followed by the trigger."""
     for step in steps_in(workflow):
         for name in custom_step_types_in({"nodes": [step]}):
             data = _data_of(step)
@@ -113,13 +120,13 @@ def custom_type_uses(workflow: Tree, schedule: Tree | None = None) -> Iterator[C
 
 
 def steps_in(workflow: Tree) -> list[Tree]:
-    """Those of its `nodes` that are objects."""
+    """Return the entries of the workflow's `nodes` that are JSON objects."""
     nodes = workflow.get("nodes")
     return [each for each in nodes if isinstance(each, dict)] if isinstance(nodes, list) else []
 
 
 def is_expression(step: Tree, path: tuple[str | int, ...]) -> bool:
-    """Is there an expression at this path of the data of a step, or in what stands there?"""
+    """Return whether the value at `path` in the step's data is or contains an expression."""
     shape = SHAPES.get(str(step.get("type")))
     kind = next((each.kind for each in shape.fields if each.name == path[0]), "") if shape else ""
     return kind == "expression" or (kind == "cases" and (len(path) < 3 or path[2] == "when"))
@@ -147,7 +154,7 @@ def _secrets_in(workflow: Tree) -> Iterator[str]:
                 spans = [(0, len(text))] if is_expression(step, path) else list(expression_spans(text))
                 for start, stop in spans:
                     yield from compile_expression(text[start:stop].strip()).secrets
-            except ExpressionError:  # code with braces, or what the loader refuses
+            except ExpressionError:  # code with braces, or text that the loader rejects
                 continue
 
 

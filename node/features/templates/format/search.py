@@ -1,7 +1,7 @@
-"""Finds templates by words, while somebody types.
+"""Search-as-you-type for templates.
 
-An index has the words as they are written. Plurals and synonyms are tried when it is asked, so an index that is stored
-stays good when these change.
+The index stores words without stemming. Plurals and synonyms are expanded at query time, so a stored index stays valid
+when those rules change.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from typing import Final
 from msgspec import Struct
 
 query_words_max: Final = 12
-"""Further ones are passed over."""
+"""Query words beyond this limit are ignored."""
 template_words_max: Final = 200
-"""Of one template; those of its title come first."""
+"""The limit on indexed words per template. Title words take priority."""
 
 WORD_SCORE: Final = 10_000.0
-"""Of a rank; more than all else in one."""
+"""The score for each matching word. It outweighs all other parts of a rank."""
 
 _WORD: Final = re.compile(r"[^\W_]+")
 _WORD_CHARS_MAX: Final = 40
-_WEIGHTS: Final = (3.0, 2.0, 1.0)  # of a word in the title, in a tag or a system, elsewhere
-_POSITION_BITS: Final = 14  # the two above them say where the word stands
+_WEIGHTS: Final = (3.0, 2.0, 1.0)  # for a word in the title, in a tag or system, and elsewhere
+_POSITION_BITS: Final = 14  # the two higher bits identify the field that has the word
 _POSITION_MASK: Final = (1 << _POSITION_BITS) - 1
 _SYNONYM_WEIGHT: Final = 0.7
 _PREFIX_WEIGHT: Final = 0.6
@@ -80,7 +80,10 @@ _SYNONYMS: Final = {word: group for group in _SYNONYM_GROUPS for word in group}
 
 
 class WordIndex(Struct, frozen=True):
-    """Of one catalogue. `words` are sorted; `places` has for each the templates that have it, two bytes for each."""
+    """The inverted index of one catalogue.
+
+    `words` is sorted. For each word, `places` lists the templates that contain it, at two bytes per template.
+    """
 
     count: int
     words: list[str]
@@ -88,7 +91,7 @@ class WordIndex(Struct, frozen=True):
 
 
 def words_in(text: str) -> list[str]:
-    """In small letters, and without accents."""
+    """Split text into lowercase words without accents."""
     plain = text.casefold()
     if not plain.isascii():
         plain = "".join(
@@ -98,7 +101,7 @@ def words_in(text: str) -> list[str]:
 
 
 def build_word_index(templates: Sequence[tuple[str, str, str]]) -> WordIndex:
-    """Of each: what counts as its title, as its tags, and the rest."""
+    """Build the index from the (title, tags, remaining text) of each template."""
     assert len(templates) <= _POSITION_MASK + 1
     postings: dict[str, list[int]] = {}
     for position, texts in enumerate(templates):
@@ -116,14 +119,20 @@ def build_word_index(templates: Sequence[tuple[str, str, str]]) -> WordIndex:
 
 
 def query_words(query: str) -> list[str]:
-    """The words that count. A filler that is typed alone may be the beginning of something."""
+    """Return the words to search for, without stop words.
+
+    A query that has only stop words retains them, because they may be the start of a longer word.
+    """
     words = list(dict.fromkeys(words_in(query)))
     return ([word for word in words if word not in _STOP_WORDS] or words)[:query_words_max]
 
 
 def search(indexes: Sequence[WordIndex], words: Sequence[str]) -> list[dict[int, float]]:
-    """For each index the ranks of the templates that have any of the words, by position; without words of all. A rank
-    is WORD for each word, and a little for where it stands and how rare it is."""
+    """Return, for each index, the ranks of the templates that match any word, keyed by position.
+
+    All templates match an empty query. Each matching word adds `WORD_SCORE`, plus a small bonus that depends on its
+    field and its rarity.
+    """
     if not words:
         return [dict.fromkeys(range(index.count), 0.0) for index in indexes]
     total = sum(index.count for index in indexes)
@@ -139,7 +148,7 @@ def search(indexes: Sequence[WordIndex], words: Sequence[str]) -> list[dict[int,
 
 
 def _weights_of(index: WordIndex, word: str) -> dict[int, float]:
-    """By position: the best way in which a template has the word."""
+    """Return the weight of each template's best match for the word, keyed by template position."""
     postings: dict[float, list[bytes]] = {}
     for at, share in _matching_words(index.words, word):
         postings.setdefault(share, []).append(index.places[at])
@@ -154,18 +163,17 @@ def _weights_of(index: WordIndex, word: str) -> dict[int, float]:
 
 
 def _matching_words(words: list[str], word: str) -> Iterator[tuple[int, float]]:
-    """Which of the words it may stand for, and how surely."""
+    """Yield (index, confidence) for each word that matches exactly, or as a plural, synonym or prefix."""
     forms = _forms_of(word)
     groups = [_SYNONYMS[form] for form in forms if form in _SYNONYMS]
-    if len(word) > 3:  # `spreads` is on its way to find what `spreadsheet` will
+    if len(word) > 3:  # a prefix such as `spreads` should already match the synonyms of `spreadsheet`
         groups += [group for other, group in _SYNONYMS.items() if other.startswith(word)]
     synonyms = {other for group in groups for other in group}
     plurals = {form for other in synonyms for form in _forms_of(other)} - synonyms
     yield from _exact_matches(words, forms, 1.0)
     yield from _exact_matches(words, synonyms - forms, _SYNONYM_WEIGHT)
-    yield from _exact_matches(
-        words, plurals - forms, _SYNONYM_WEIGHT * 0.9
-    )  # `leaves` may be another word than `leave`
+    # `leaves` may be unrelated to `leave`
+    yield from _exact_matches(words, plurals - forms, _SYNONYM_WEIGHT * 0.9)
     for at in range(bisect_left(words, word), bisect_left(words, word + "\U0010ffff")):
         if words[at] not in forms:
             yield at, _PREFIX_WEIGHT
@@ -179,7 +187,7 @@ def _exact_matches(words: list[str], candidates: Iterable[str], share: float) ->
 
 
 def _forms_of(word: str) -> set[str]:
-    """Singular and plural. Most that this makes up are no words, and find nothing."""
+    """Return possible singular and plural forms. Most are not real words and match nothing."""
     forms = {word, f"{word}s"}
     if word.endswith(("s", "x", "ch", "sh")):
         forms.add(f"{word}es")

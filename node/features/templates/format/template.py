@@ -1,4 +1,4 @@
-"""The folder of a template: `workflow.json`, `template.json`, `README.md`, `samples/NAME.json`, `NAME.py`."""
+"""Parses a template folder: `workflow.json`, `template.json`, `README.md`, `samples/NAME.json`, `NAME.py`."""
 
 from __future__ import annotations
 
@@ -19,21 +19,23 @@ Tree = dict[str, Any]
 
 FILE_BYTES_MAX: Final = 1024 * 1024
 NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,63}")
-"""Of a template, a sample and a catalogue."""
+"""The pattern for the names of templates, samples and catalogues."""
 _SAMPLE: Final = re.compile(rf"samples/({NAME.pattern})\.json")
 _PYTHON: Final = re.compile(r"[a-z_][a-z0-9_]{0,63}\.py")
 
 
 class TemplateInvalid(WorkflowError):
-    """The text names the file, and what is wrong with it."""
+    """A template is invalid. The message names the file and the problem."""
 
 
 class TemplateMetadata(Struct, frozen=True, omit_defaults=True):
-    """`template.json`. Keys that a later release may bring are passed over.
+    """The content of `template.json`. Unknown keys are ignored for forward compatibility.
 
-    A parameter is a JSON Schema with `at`: the place that its value is put in, or several. A place is `STEP.FIELD`,
-    where the field may lead deeper (`send.body.to`), or `inputs.NAME` for the default of an input (parameters.py).
-    `schedule`: what starts it, as `schedules put` takes it, without `workflow`.
+    A parameter is a JSON Schema with an extra key `at`, which names one or more targets for its value. A target is
+    `STEP.FIELD`, where the field may be nested (`send.body.to`), or `inputs.NAME` for the default of an input. See
+    parameters.py.
+
+    `schedule` is the workflow's trigger in the format of `schedules put`, without `workflow`.
     """
 
     title: str
@@ -42,14 +44,17 @@ class TemplateMetadata(Struct, frozen=True, omit_defaults=True):
     tags: tuple[str, ...] = ()
     licence: str = ""
     parameters: dict[str, Tree] = field(default_factory=dict)
-    withdrawn: str = ""  # why
+    withdrawn: str = ""  # the reason for the withdrawal
     schedule: Tree | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Template:
-    """`workflow_text`: as it is laid out in its file. `hash`: SHA-256 over all its files, in hexadecimal.
-    `python`: the files `NAME.py` with its Python steps, by their names; nothing here ever runs them."""
+    """A parsed template folder.
+
+    `workflow_text` preserves the formatting of the file. `hash` is the hexadecimal SHA-256 over all files. `python`
+    maps each `NAME.py` to the source of its Python steps, which this package never runs.
+    """
 
     name: str
     about: TemplateMetadata
@@ -62,7 +67,7 @@ class Template:
 
 
 def read_template(name: str, files: Mapping[str, bytes]) -> Template:
-    """`files`: by their paths within its folder. Raises TemplateInvalid."""
+    """Parse a template from its files, keyed by their paths in its folder. Raises `TemplateInvalid`."""
     if not NAME.fullmatch(name):
         raise TemplateInvalid(
             f"{name!r} is no name of a template: it has up to 64 small letters, digits, `-` and `_`"
@@ -84,7 +89,7 @@ def read_template(name: str, files: Mapping[str, bytes]) -> Template:
 
 
 def template_hash(digests: Mapping[str, str]) -> str:
-    """Of a template, from the SHA-256 of each of its files: so the index of a catalogue tells it."""
+    """Compute a template's hash from the SHA-256 of each file, so the catalogue index is enough to derive it."""
     return hashlib.sha256(
         "".join(f"{digests[path]}  {path}\n" for path in sorted(digests)).encode()
     ).hexdigest()

@@ -1,5 +1,6 @@
-"""A template tried, made into a workflow, and brought up to date there.
+"""Tests templates, creates workflows from them, and updates those workflows.
 
-What a stranger wrote is worked through in a process (`computing.py`). What is read of the tenant, and the registration,
-are calls of their own routes (`inner.py`): so rights, rules, agreements and the audit log are the same.
+Start with `operations.py`. Untrusted template content is processed in a subprocess (`job_process.py`). Tenant data is
+read, and workflows are registered, through the regular API routes (`internal_calls.py`), so the same permissions,
+policies, approvals and auditing apply.
 """

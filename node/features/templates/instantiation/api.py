@@ -1,5 +1,4 @@
-"""A template tried and used, and the template of a workflow. `making.py` has the work, and is loaded when it is asked
-for."""
+"""The routes that test, use and update from templates. `operations.py` does the work and is imported lazily."""
 
 from __future__ import annotations
 
@@ -29,9 +28,9 @@ _PROBLEMS = (*CREATE_PROBLEMS, 404)
     row="catalogues catalogue",
 )
 async def try_template(call: Call) -> AnyReply:
-    """Run a template on one of its samples; nothing is sent anywhere.
+    """Run a template on one of its samples, without sending anything.
 
-    It is a trial of a workflow that is sent along, and judged as one.
+    This is a test run of an inline workflow, and is authorized as one.
     """
     from node.features.templates.instantiation import operations
 
@@ -49,9 +48,9 @@ async def try_template(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def use_template(call: Call) -> AnyReply:
-    """Make a workflow from a template, and register it.
+    """Create a workflow from a template and register it.
 
-    The registration is a call of `registerWorkflow`: where others have to agree, they see that.
+    The workflow is registered through `registerWorkflow`. If that needs approval, the approvers see that call.
     """
     from node.features.templates.instantiation import operations
 
@@ -68,9 +67,9 @@ async def use_template(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def list_made_workflows(call: Call) -> AnyReply:
-    """The workflows that are made from templates, and what has become of these.
+    """List the workflows that were created from templates, with the current state of each template.
 
-    `limit` counts all workflows, so a page may have none and a cursor.
+    `limit` counts all workflows, so a page may be empty and still have a cursor.
     """
     from node.features.templates.instantiation import origins
 
@@ -86,7 +85,7 @@ async def list_made_workflows(call: Call) -> AnyReply:
     resource="Workflow id",
 )
 async def get_workflow_template(call: Call) -> AnyReply:
-    """The template that a workflow is made from: whether there is a newer one, or it is withdrawn."""
+    """Get the template that a workflow was created from, and whether it was updated or withdrawn."""
     from node.features.templates.instantiation import origins
 
     return await origins.show_origin(call)
@@ -103,9 +102,9 @@ async def get_workflow_template(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def update_from_template(call: Call) -> AnyReply:
-    """Merge what a template has changed into a workflow that is made from it, as a new version.
+    """Merge a template's changes into a workflow that was created from it, as a new version.
 
-    409 while a conflict is open or a sample fails. The registration is a call of `registerWorkflow`.
+    Returns 409 if a conflict is unresolved or a sample fails. The version is registered through `registerWorkflow`.
     """
     from node.features.templates.instantiation import operations
 

@@ -1,4 +1,4 @@
-"""What the routes of `api.py` take."""
+"""The request bodies of the routes in `api.py`."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ _Version = Annotated[int, Meta(ge=0, le=1 << 53)]
 
 
 class TemplateTrialBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/templates/{catalogue}/{name}/try`: without `sample`, the first. What has no answer keeps the value that
-    the template has. `asks_others` false: 403 where others would have to agree to the trial."""
+    """The body of `POST /v1/templates/{catalogue}/{name}/try`.
+
+    `sample` defaults to the first sample. Parameters without an answer use the template's values. If `asks_others` is
+    false, a test run that would need approval fails with 403.
+    """
 
     sample: Annotated[str, Meta(max_length=64)] | None = None
     answers: _Answers = {}
@@ -24,9 +27,14 @@ class TemplateTrialBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class TemplateUseBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/templates/{catalogue}/{name}/use`: without `id`, the template's name. `if_version` 0: only a new
-    workflow; else in the place of that version. `hash`: only while the template has it. 409 while a need is not met,
-    unless `despite_lacks`. `dry_run`: nothing is registered, and what is open is told."""
+    """The body of `POST /v1/templates/{catalogue}/{name}/use`.
+
+    - `id`: the workflow ID. Defaults to the template's name.
+    - `if_version`: the version to replace, or 0 to only create a new workflow.
+    - `hash`: proceed only if the template still has this hash.
+    - `despite_lacks`: proceed even if a requirement is missing, which otherwise gives 409.
+    - `dry_run`: register nothing, and report what is missing.
+    """
 
     id: WorkflowId | None = None
     answers: _Answers = {}
@@ -39,9 +47,14 @@ class TemplateUseBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class TemplateUpdateBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/workflows/{id}/template/update`: `answers` go before those that the workflow remembers. `choices`: by
-    the keys of conflicts, `*` for all others. `results`: what steps of one's own give in every sample. `if_version`,
-    `hash`: only while workflow and template are what a `dry_run` has shown. `force`: also where it breaks callers."""
+    """The body of `POST /v1/workflows/{id}/template/update`.
+
+    - `answers`: override the answers that are stored in the workflow.
+    - `choices`: the side to take for each conflict key, with `*` for all others.
+    - `results`: mock results for steps that you added, used in every sample.
+    - `if_version`, `hash`: proceed only if the workflow and template are unchanged since a `dry_run`.
+    - `force`: proceed even if the update breaks callers.
+    """
 
     answers: _Answers = {}
     choices: Annotated[dict[str, Literal["mine", "template"]], Meta(max_length=10_000)] = {}

@@ -1,4 +1,4 @@
-"""Other routes, called for the caller: each is judged, held and recorded as if it had come by itself."""
+"""Calls other API routes on behalf of the caller, with the usual authorization, approval and auditing."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from node.errors import Unavailable
 from node.features.templates.instantiation.messages import BuiltWorkflow, MissingRequirement
 
 lookups_max: Final = 200
-"""Of connections, and of workflows; further ones count as there."""
+"""The limit on connection lookups, and on workflow lookups. Any beyond it are assumed to exist."""
 
 
 async def call_route(call: Call, method: str, path: str, body: bytes = b"") -> Reply:
-    """Its answer, whatever the status."""
+    """Call a route as the caller and return its response, whatever the status."""
     route, parameters = call.server.router.match(method, path)
     key = call.request.headers.get("Idempotency-Key")
     headers = (("Idempotency-Key", key),) if key and body else ()
@@ -29,7 +29,7 @@ async def call_route(call: Call, method: str, path: str, body: bytes = b"") -> R
     request = ReplayedRequest(stored_call, call.caller.request_id)
     request.remote = call.caller.address
     inner = Call(cast(ApiRequest, request), route, parameters, call.server, replace(call.caller, asks=""))
-    with acting_as(call.caller):  # which is put back
+    with acting_as(call.caller):  # restores the caller afterwards
         reply = await call.server.dispatch_inner(inner)
     if not isinstance(reply, Reply):
         raise Unavailable("the connection has ended")
@@ -37,8 +37,10 @@ async def call_route(call: Call, method: str, path: str, body: bytes = b"") -> R
 
 
 async def get_resource(call: Call, *path: str) -> Any:
-    """What stands at /v1/…, with each member undecoded. None: nothing does; {}: it is not for the caller to know.
-    Raises Unavailable."""
+    """Return the object at `/v1/…` with its members undecoded.
+
+    Returns None if it does not exist, and {} if the caller may not read it. Raises `Unavailable`.
+    """
     reply = await call_route(call, "GET", "/".join(["/v1", *(quote(part, safe="") for part in path)]))
     if reply.status == 429 or reply.status >= 500:
         raise Unavailable(msgspec.json.decode(reply.body).get("detail", "the node is stopping"))
@@ -50,7 +52,7 @@ async def get_resource(call: Call, *path: str) -> Any:
 async def find_missing_requirements(
     call: Call, built: BuiltWorkflow, workflow_id: str
 ) -> list[MissingRequirement]:
-    """In the order in which they can be mended."""
+    """Return the workflow's missing requirements, in the order in which they can be fixed."""
     needs, missing = built.needs, list(built.lacks)
     connections = [
         *((each.name, each.type) for each in needs.connections),

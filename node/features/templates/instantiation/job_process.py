@@ -1,7 +1,7 @@
-"""The process that fills in and merges templates for a node: jobs on stdin, endings on stdout.
+"""The subprocess that fills in and merges templates. It reads jobs on stdin and writes results to stdout.
 
-The schemas, patterns and samples of strangers run here, with a bound on memory, and the node kills it when it takes too
-long. It has no secrets, no keys and no user's code.
+Untrusted schemas, patterns and samples run here under a memory limit, and the node kills the process if it takes too
+long. It has no secrets, keys or user code.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ memory_bytes_max: Final = 1024**3
 
 
 def run_template_job(job: TemplateJob) -> TemplateJobResult:
-    """Never raises for what a template, a workflow or an answer has."""
+    """Run a job. Problems with the template, workflow or answers are returned, never raised."""
     try:
         template, answers = read_template(job.name, job.files), json.loads(job.answers)
         return {"try": _prepare_sample_run, "use": _instantiate, "update": _merge_update}[job.task](
@@ -166,10 +166,10 @@ def _json(value: Any) -> bytes:
 
 
 def main() -> None:
-    """Its argument is the id of the node's process."""
+    """Process jobs until stopped. The command-line argument is the PID of the node."""
     confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=memory_bytes_max, open_files_max=64)
-    os.nice(5)  # steps of executions, and the node itself, go first
-    logging.disable()  # what `log` steps say
+    os.nice(5)  # workflow steps and the node itself have priority
+    logging.disable()  # silences `log` steps
     write_to_node(TemplateProcessReady())
     while True:
         write_to_node(run_template_job(msgspec.msgpack.decode(read_from_node(), type=TemplateJob)))

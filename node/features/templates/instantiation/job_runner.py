@@ -1,5 +1,4 @@
-"""The process that fills in and merges templates (`computing.py`): started when somebody asks, ended when nobody has
-for a while."""
+"""Manages the template subprocess (`job_process.py`): starts it on demand and stops it when idle."""
 
 from __future__ import annotations
 
@@ -14,14 +13,14 @@ from node.features.templates.instantiation.messages import TemplateJob, Template
 from node.framing import encode_frame
 
 jobs_max: Final = 16
-"""That run or wait; one more is refused."""
+"""The limit on running and queued jobs. Further ones are rejected."""
 jobs_of_caller_max: Final = 4
 job_s_max: Final = 20.0
 _IDLE_TICKS_MAX: Final = 10
 
 
 class TemplateJobRunner:
-    """Owner of the process, and of the turns at it."""
+    """Owns the subprocess and sends it one job at a time."""
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
@@ -30,7 +29,7 @@ class TemplateJobRunner:
         self._idle_ticks = 0
 
     async def run_job(self, job: TemplateJob, *, who: str) -> TemplateJobResult:
-        """Raises Overloaded, Unavailable, TooLarge."""
+        """Queue a job and return its result. Raises `Overloaded`, `Unavailable` or `TooLarge`."""
         wait = "wait to be filled in at this node; ask again in a moment"
         if self._callers.count(who) >= jobs_of_caller_max:
             raise Overloaded(f"{jobs_of_caller_max} templates of yours {wait}", limit="jobs_of_caller_max")
@@ -56,13 +55,13 @@ class TemplateJobRunner:
         return result
 
     async def stop_if_idle(self) -> None:
-        """Called now and then: ends the process when nobody has needed it for a while."""
+        """Stop the subprocess if it has been unused for several calls. Call this periodically."""
         self._idle_ticks += 1
         if self._idle_ticks > _IDLE_TICKS_MAX:
             await self.close()
 
     async def close(self) -> None:
-        """One that is at work ends with its request."""
+        """Stop the idle subprocess. A busy one is stopped when its request is cancelled."""
         process, self._idle = self._idle, None
         if process is not None:
             await helper_process.kill_helper(process)

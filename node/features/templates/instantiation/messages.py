@@ -1,4 +1,7 @@
-"""Between a node and the process that fills in and merges templates. Values are JSON: their numbers have any size."""
+"""The messages between a node and the subprocess that fills in and merges templates.
+
+Values are passed as JSON, because their numbers can be of any size.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +16,11 @@ message_bytes_max: Final = 64 * 1024 * 1024
 
 
 class TemplateJob(Struct, frozen=True, kw_only=True):
-    """`files`: of the template. `loaded`: the step types that the node has without packages. Of an update:
-    `payload`, the workflow as it stands, and `results` for its own steps."""
+    """A request to prepare a sample run, create a workflow, or merge an update.
+
+    `files` holds the template. `loaded` lists the step types that the node has without packages. For an update,
+    `payload` is the current workflow and `results` has mock results for the steps that the user added.
+    """
 
     task: Literal["try", "use", "update"]
     catalogue: str
@@ -31,11 +37,11 @@ class TemplateJob(Struct, frozen=True, kw_only=True):
 
 
 class TemplateProcessReady(Struct, frozen=True):
-    """Its first message."""
+    """The first message that the subprocess sends."""
 
 
 class MissingRequirement(Struct, frozen=True):
-    """A need that is not met. `type`: of a connection."""
+    """A requirement that the cluster does not meet. `type` is set only for a connection."""
 
     kind: Literal["connection", "package", "secret", "python", "workflow"]
     name: str
@@ -44,7 +50,7 @@ class MissingRequirement(Struct, frozen=True):
 
 
 class PreparedSampleRun(Struct, frozen=True, tag=True):
-    """`sample`: its name; `values`: what it has."""
+    """A filled-in workflow, with the name (`sample`) and content (`values`) of the sample to run it on."""
 
     workflow: bytes
     sample: str
@@ -52,8 +58,11 @@ class PreparedSampleRun(Struct, frozen=True, tag=True):
 
 
 class BuiltWorkflow(Struct, frozen=True, tag=True, kw_only=True):
-    """`lacks`: of packages and Python steps. `told`: more members of the answer, as JSON. Of an update: `open`, the
-    conflicts without a choice, and `failed`, what is wrong with each sample that does not pass."""
+    """A workflow that was created or updated from a template.
+
+    `lacks` lists missing packages and Python steps. `told` holds further members of the API response as JSON. For an
+    update, `open` lists the unresolved conflicts and `failed` describes each failing sample.
+    """
 
     workflow: bytes
     needs: WorkflowRequirements
@@ -66,7 +75,7 @@ class BuiltWorkflow(Struct, frozen=True, tag=True, kw_only=True):
 
 
 class TemplateJobRejected(Struct, frozen=True, tag=True):
-    """`problems`: path and message."""
+    """The job's input is invalid. `problems` holds (path, message) pairs."""
 
     message: str
     problems: list[tuple[str, str]] = []

@@ -1,4 +1,4 @@
-"""What the routes of `api.py` answer."""
+"""The OpenAPI response schemas of the routes in `api.py`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Trying, using and updating, from the request to the answer."""
+"""Implements the routes that test a template, create a workflow from it, and update that workflow."""
 
 from __future__ import annotations
 
@@ -42,11 +42,11 @@ from node.features.templates.instantiation.origins import workflow_with_origin
 
 T = TypeVar("T", BuiltWorkflow, PreparedSampleRun)
 
-_NAMED_MAX: Final = 10  # in a refusal
+_NAMED_MAX: Final = 10  # items listed in one error
 
 
 async def run_on_sample(call: Call, fields: TemplateTrialBody) -> AnyReply:
-    """See `api.try_template`."""
+    """Run a template on one of its samples, for `api.try_template`."""
     source = await _template_of(call)
     prepared = await _run_job(
         call, PreparedSampleRun, source, fields.answers, task="try", sample=fields.sample
@@ -64,7 +64,7 @@ async def run_on_sample(call: Call, fields: TemplateTrialBody) -> AnyReply:
 
 
 async def create_workflow(call: Call, fields: TemplateUseBody) -> AnyReply:
-    """See `api.use_template`."""
+    """Create and register a workflow from a template, for `api.use_template`."""
     await _check_author(call)
     source = await _template_of(call)
     card, id = source.entry.card_object(), fields.id or source.entry.name
@@ -91,7 +91,7 @@ async def create_workflow(call: Call, fields: TemplateUseBody) -> AnyReply:
 
 
 async def update_workflow(call: Call, fields: TemplateUpdateBody) -> AnyReply:
-    """See `api.update_from_template`."""
+    """Merge a template's changes into a workflow, for `api.update_from_template`."""
     await _check_author(call)
     with _as_reader(call):
         view, origin = await workflow_with_origin(call)
@@ -143,14 +143,14 @@ async def update_workflow(call: Call, fields: TemplateUpdateBody) -> AnyReply:
 
 
 async def _check_author(call: Call) -> None:
-    """Also a dry run is for those who write workflows. The registration judges the one that it is about."""
+    """Require write permission on some workflow, even for a dry run. Registration checks the specific one."""
     with suppress(AgreementNeeded, Unsigned):
         await call.check(Permission.WRITE, SOME)
 
 
 @contextmanager
 def _as_reader(call: Call) -> Iterator[None]:
-    """What is only looked up takes the permission to read, and nobody's agreement."""
+    """Authorize the enclosed lookups with read permission only, and without approval."""
     caller = call.caller
     with acting_as(
         replace(caller, asks=Permission.WORKFLOWS.value, agreed=(DRY_RUN,)) if caller.asks else caller
@@ -220,7 +220,7 @@ def _response_fields(id: str, built: BuiltWorkflow, missing: list[MissingRequire
 
 
 async def _register(call: Call, response: dict[str, Any], fields: dict[str, Any]) -> AnyReply:
-    """A refusal, and where it waits for others, as the registration says it."""
+    """Register the workflow. An error or a pending approval is returned as the registration route sent it."""
     body = msgspec.json.encode({"id": response["id"], "workflow": response["workflow"], **fields})
     reply = await call_route(call, "POST", "/v1/workflows", body)
     if reply.status not in (200, 201):

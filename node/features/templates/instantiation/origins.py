@@ -1,4 +1,4 @@
-"""What registered workflows are made from, and what has become of these templates."""
+"""Reports the templates that registered workflows were created from, and their current state."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from node.features.templates.instantiation.queries import ListTemplateOrigins
 
 
 async def workflow_with_origin(call: Call) -> tuple[WorkflowView, TemplateOrigin]:
-    """That which the path names. Raises NotFound, RequestInvalid."""
+    """Return the workflow named in the path and its origin. Raises `NotFound` or `RequestInvalid`."""
     view = await call.call_leader(GetWorkflow(workflow_id_of(call)))
     payload = bytes(view.payload or b"")
     try:
@@ -33,7 +33,7 @@ async def workflow_with_origin(call: Call) -> tuple[WorkflowView, TemplateOrigin
 
 
 async def show_origin(call: Call) -> AnyReply:
-    """Of one."""
+    """Respond with the template origin of one workflow."""
     call.query()
     view, origin = await workflow_with_origin(call)
     fields = {name: value for name, value in msgspec.structs.asdict(origin).items() if name != "base"}
@@ -42,7 +42,7 @@ async def show_origin(call: Call) -> AnyReply:
 
 
 async def list_origins(call: Call) -> AnyReply:
-    """Of a page."""
+    """Respond with the template origins of one page of workflows."""
     query = call.query()
     request = ListTemplateOrigins(query.integer("limit", 100), query.get("cursor"))
     found, cursor = await call.call_leader(request) if call.node.level() >= TEMPLATES_LEVEL else ([], None)

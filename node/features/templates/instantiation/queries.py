@@ -1,4 +1,4 @@
-"""What is asked of the leader about workflows that are made from templates."""
+"""Leader queries about workflows that were created from templates."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class WorkflowTemplateOrigin(Struct, frozen=True, array_like=True):
 
 
 class ListTemplateOrigins(Query[tuple[list[WorkflowTemplateOrigin], str | None]], frozen=True):
-    """Among a page of the workflows that are there for the caller, and where to go on."""
+    """Returns the template origins in one page of the caller's workflows, and the next cursor."""
 
     method = "engine.made_from_templates"
     asked_by = "any node"
@@ -38,7 +38,7 @@ class ListTemplateOrigins(Query[tuple[list[WorkflowTemplateOrigin], str | None]]
         views, cursor = leader.list_workflows(limit=self.limit, cursor=self.cursor)
         found = []
         for id in [each.id for each in views]:
-            await asyncio.sleep(0)  # a definition may have 10 MiB
+            await asyncio.sleep(0)  # yield, because a definition can be 10 MiB
             with suppress(NotFound, Forbidden):
                 view = leader.get_workflow(id)
                 found += _read_origin(id, view.version, bytes(view.payload or b""))

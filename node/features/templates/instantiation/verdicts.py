@@ -1,7 +1,7 @@
-"""Whether a merged workflow passes the samples of its template. They run in this process, and so can send nothing.
+"""Checks whether a merged workflow passes its template's samples. They run in-process and send nothing.
 
-Samples are written for the template's own values. What the answers alone change in a result is no fault: it is found by
-running the template with just these.
+Samples are written for the template's default values. A difference that is caused only by the user's answers is not a
+failure. It is recognized by running the unedited template with those answers.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from node.language.definition import LoadError
 
 
 class MergeVerdict(NamedTuple):
-    """`why`: it has not passed, or has with another result than the sample expects."""
+    """The result of one sample. `why` explains a failure, or a pass with an unexpected result."""
 
     passed: bool
     why: str = ""
@@ -25,8 +25,11 @@ class MergeVerdict(NamedTuple):
 def check_merged_workflow(
     template: Template, plain: Tree, merged: Tree, results: Tree
 ) -> dict[str, MergeVerdict]:
-    """By sample. `plain`: the template with the answers. `results`: for steps of the person's own, before those that
-    are pinned in the workflow."""
+    """Return the verdict for each sample.
+
+    `plain` is the template with the answers filled in. `results` mocks the steps that the user added, and overrides
+    results that are pinned in the workflow.
+    """
     ids = _ids(merged)
     pins = merged.get("_samples")
     pinned = pins.get("results") if isinstance(pins, dict) else None

@@ -1,1 +1,5 @@
-"""What `templates publish` and `templates check` ask a node: a sample of an execution, and what its vault knows."""
+"""The node's support for `templates publish` and `templates check`.
+
+Start with `api.py`. `sample_job.py` builds a sample from an execution, and `secret_search.py` finds vault values in
+texts.
+"""

@@ -1,4 +1,4 @@
-"""A sample of an execution, and secrets in texts. Handlers import what they need."""
+"""The routes that build a sample from an execution and find secrets in texts. Handlers import lazily."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ PUBLISHING_SCHEMAS: Final[dict[str, Json]] = {
 
 
 class FindSecretsBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/secrets:find`."""
+    """The body of `POST /v1/secrets:find`: the texts to search."""
 
     texts: Annotated[list[str], Meta(max_length=searched_texts_max)]
 
@@ -71,9 +71,9 @@ class FindSecretsBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource=CHECKED_ON_LOOKUP,
 )
 async def get_drawn_sample(call: Call) -> AnyReply:
-    """A sample with what an execution was given: its inputs, and the results of its steps with an effect.
+    """Build a sample from an execution's inputs and the results of its steps with effects.
 
-    Marked values are withheld, also from those who may see them.
+    Classified values are withheld, even from callers who are allowed to see them.
     """
     call.query()
     call.check_level(TEMPLATES_LEVEL, "samples of executions")
@@ -94,9 +94,10 @@ async def get_drawn_sample(call: Call) -> AnyReply:
     is_audited=True,
 )
 async def find_secrets(call: Call) -> AnyReply:
-    """Where texts have a secret of the tenant, or a secret field of a connection.
+    """Find the tenant's secrets and secret connection fields in the given texts.
 
-    Only those are looked for that the caller may set, and only whole. The audit log has each call, without the texts.
+    Only values that the caller may set are searched for, and only complete values match. Each call is recorded in the
+    audit log, without the texts.
     """
     from node.features.templates.publishing.secret_search import search_for_secrets
 

@@ -1,4 +1,4 @@
-"""What is asked for a template that is being published. From feature level 16 on."""
+"""Leader queries for publishing a template. They require cluster feature level 16."""
 
 from __future__ import annotations
 
@@ -14,22 +14,24 @@ if TYPE_CHECKING:
 
 
 class ExecutionSampleResponse(Struct, frozen=True, array_like=True):
-    """It has no marked value."""
+    """An encoded sample. It contains no classified values."""
 
     drawn: BigValue
 
 
 class GetExecutionSample(Query[ExecutionSampleResponse], frozen=True):
-    """Raises NotFound, NotRecorded, Conflict, TooLarge, Forbidden and Overloaded."""
+    """Builds a sample from an execution.
+
+    Raises `NotFound`, `NotRecorded`, `Conflict`, `TooLarge`, `Forbidden` or `Overloaded`.
+    """
 
     method = "engine.drawn_sample"
     asked_by = "any node"
     execution_id: str
 
     async def execute(self, leader: Coordinator) -> ExecutionSampleResponse:
-        from node.features.templates.publishing.sample_job import (
-            BuildExecutionSample,  # most nodes never draw one
-        )
+        # lazy: most nodes never need it
+        from node.features.templates.publishing.sample_job import BuildExecutionSample
 
         encoded, _, _ = await leader.replays.compute(BuildExecutionSample(self.execution_id))
         return ExecutionSampleResponse(encoded)

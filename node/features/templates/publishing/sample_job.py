@@ -1,4 +1,4 @@
-"""A sample of an execution: from its recording, which alone has the results of steps in loops."""
+"""Builds a sample from an execution's recording, which is the only source of step results inside loops."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from node.language.mocks.provided_results import PREFIX, TEST_RUN_KEY
 
 
 class BuildExecutionSample(RecordingJob[bytes], frozen=True, tag="DrawSample"):
-    """The answer is that of the route, sealed."""
+    """A job that returns the response of `GET /v1/executions/{id}/sample`, encrypted."""
 
     def execute(self, reading: RecordingReader) -> bytes:
         reading.mask_all_classified()

@@ -1,8 +1,8 @@
-"""Where texts have what the vault keeps for a tenant.
+"""Finds a tenant's vault values in texts.
 
-An answer confirms a guess. So only those values are looked for that the caller may set, and only whole ones: a part
-that matched would let them be guessed letter by letter. One call holds a million guesses, which is all that a PIN or a
-word needs: so short values are looked for only for an admin.
+A match confirms a guess, so the search is restricted. It covers only values that the caller may set. Only complete
+values match, because partial matches would allow guessing one character at a time. One call can hold a million guesses,
+enough for a PIN or a word, so short values are searched only for admins.
 """
 
 from __future__ import annotations
@@ -25,17 +25,20 @@ searched_chars_max: Final = 2 * 1024 * 1024
 found_max: Final = 1000
 unguessable_chars_min: Final = 16
 searches_max: Final = 2
-"""At one node; one more is refused."""
+"""The limit on concurrent searches per node. Further ones are rejected."""
 
 
 class ActiveSecretSearches:
-    """Those under way at a node."""
+    """Counts the searches that are running on a node."""
 
     count = 0
 
 
 async def search_for_secrets(call: Call, texts: Sequence[str]) -> dict[str, Any]:
-    """Raises TooLarge, Overloaded, KeyMissing, Unavailable."""
+    """Return the positions of vault values in the texts.
+
+    Raises `TooLarge`, `Overloaded`, `KeyMissing` or `Unavailable`.
+    """
     if sum(map(len, texts)) > searched_chars_max:
         raise TooLarge(
             f"the texts may have {searched_chars_max:,} characters (limit: searched_chars_max): send fewer"
@@ -81,7 +84,7 @@ async def _searchable_values(call: Call) -> tuple[list[tuple[PolicyResource, str
 
 
 def _bare_value(value: str) -> str:
-    """Without the spaces around it, and the scheme of a header."""
+    """Strip surrounding whitespace and an authorization scheme such as `Bearer`."""
     scheme, _, key = value.strip().partition(" ")
     return (key if key and scheme.lower() in ("bearer", "basic", "token") else value).strip()
 

@@ -1,1 +1,4 @@
-"""Runs for due times of the past."""
+"""Backfills: runs for past scheduled times.
+
+Start with `runner.py`, which starts the runs. `queries.py` plans, creates and controls backfills.
+"""

@@ -1,4 +1,4 @@
-"""What any node may ask the leader about backfills."""
+"""The leader queries and mutations for backfills."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ if TYPE_CHECKING:
 
 _SHOWN_MAX: Final = 1000
 _BACKFILL_MAX: Final = 100_000
-"""Due times of one backfill: a year of every five minutes."""
+"""The most scheduled times in one backfill: about a year of runs every five minutes."""
 
 
 class BackfillView(Struct, frozen=True, array_like=True):
-    """A backfill, or what one would do: then it has no id."""
+    """A backfill, or the plan for one. A plan has an empty `id`."""
 
     id: str
     backfill: Backfill
-    times: list[float] = []  # the first due times that it starts
+    times: list[float] = []  # The first times that a planned backfill would run.
     zone: str = "UTC"
 
 
 class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
-    """What a backfill from one time to another would start. Raises NotFound, RequestInvalid."""
+    """Computes the runs that a backfill of a time range would start. Raises `NotFound` or `RequestInvalid`."""
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -93,7 +93,7 @@ class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
 
 
 class ListBackfills(Query[list[BackfillView]], frozen=True, tag=8):
-    """Of a schedule, newest first. Raises NotFound."""
+    """Lists the backfills of a schedule, newest first. Raises `NotFound`."""
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -108,7 +108,7 @@ class ListBackfills(Query[list[BackfillView]], frozen=True, tag=8):
 
 
 class PutBackfill(Mutation[BackfillView], frozen=True, tag=126):
-    """Begin one that was planned. Raises NotFound, Overloaded."""
+    """Starts a planned backfill. Raises `NotFound` or `Overloaded`."""
 
     asked_by = "any node"
     tenant: str
@@ -125,7 +125,7 @@ class PutBackfill(Mutation[BackfillView], frozen=True, tag=126):
 
 
 class ChangeBackfill(Mutation[BackfillView], frozen=True, tag=127):
-    """Pause it, let it go on, or cancel it. Raises NotFound, Conflict."""
+    """Pauses, resumes or cancels a backfill. Raises `NotFound` or `Conflict`."""
 
     asked_by = "any node"
     tenant: str

@@ -1,7 +1,7 @@
-"""Backfills: due times of the past, started a few at a time by the node that leads.
+"""Starts the runs of backfills on the leader, a few at a time.
 
-A backfill is a row with a mark of its own (rows.py); each start moves it, as the schedule's own does. Besides those
-that run, some wait for their turn, so that the next one begins when one ends.
+A backfill has its own watermark (node/features/triggers/rows.py), which each start advances. A few runs are queued in
+addition to the running ones, so that the next one starts as soon as one ends.
 """
 
 from __future__ import annotations
@@ -29,29 +29,29 @@ log = logging.getLogger(__name__)
 
 POLL_S: Final = 0.2
 RETRY_S: Final = 10.0
-"""Before one that cannot go on is tried again: its workflow is gone, perhaps, and somebody has to bring it back."""
+"""The delay before a stuck backfill is retried. For example, its workflow may have to be registered again."""
 QUEUED_MAX: Final = 10
-"""Runs of a backfill that wait for their turn beside those that have it."""
+"""The number of runs that a backfill queues beyond its concurrency limit."""
 PRIORITY: Final = 1
-"""Of its runs: what is due, or asked for, goes first."""
+"""The priority of backfill runs. It is low, so that scheduled and manual runs go first."""
 SKIPPED_MAX: Final = 500
-"""Due times that one entry of the log leaves out."""
+"""The most scheduled times that one Raft log entry skips."""
 
 BackfillKey = tuple[str, str, str]
 
 
 class BackfillRunner:
-    """Of the node that leads."""
+    """Drives the running backfills while this node is the leader."""
 
     def __init__(self, coordinator: Coordinator, call_leader: LeaderCaller, start: ExecutionStarter) -> None:
         self._coordinator = coordinator
         self._call_leader = call_leader
         self._start = start
         self._completed: dict[BackfillKey, frozenset[float]] = {}
-        self._retry_at: dict[BackfillKey, float] = {}  # cannot go on now -> when to try again
+        self._retry_at: dict[BackfillKey, float] = {}  # stuck backfill -> time of the next attempt
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Poll and advance the running backfills until cancelled."""
         running: list[BackfillKey] = []
         while True:
             await until_beat(POLL_S if running else BEAT_S)
@@ -68,8 +68,8 @@ class BackfillRunner:
                 try:
                     await self._advance(id)
                 except Conflict:
-                    pass  # somebody else has moved it
-                except Exception as error:  # also what only a newer version can read
+                    pass  # The backfill was changed concurrently.
+                except Exception as error:  # Includes definitions that only a newer release can read.
                     self._retry_at[id] = now + RETRY_S
                     log.warning(
                         "a backfill cannot go on now; it will be tried again",
@@ -81,7 +81,7 @@ class BackfillRunner:
                     )
 
     async def _advance(self, id: BackfillKey) -> None:
-        """Start what there is room for, one by one."""
+        """Start runs one by one until the backfill's queue is full or the backfill is done."""
         while True:
             state = self._coordinator.state
             key, row = id[:2], BACKFILLS.of(state).get(id)
@@ -107,7 +107,9 @@ class BackfillRunner:
                 raise result
 
     async def completed(self, id: BackfillKey, row: Backfill) -> frozenset[float]:
-        """Due times that have a completed run already, by the schedule's log."""
+        """Return the backfill's times that already have a completed run in the schedule's log. The result
+        is cached.
+        """
         found = self._completed.get(id)
         if found is None:
             found = await completed_times(self._coordinator, id[:2], row.first, row.last)
@@ -118,7 +120,7 @@ class BackfillRunner:
 def _next_step(
     id: BackfillKey, row: Backfill, timetable: Timetable, completed: frozenset[float]
 ) -> AdvanceBackfill | tuple[float, float, object]:
-    """(time, since, moved) of the next run, or what is left out before it."""
+    """Return (time, since, position) of the next run, or a command that skips times or ends the backfill."""
     watermark, since, skipped = row.mark, row.since, 0
     while True:
         due = timetable.after(watermark)

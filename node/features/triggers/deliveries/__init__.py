@@ -1,1 +1,4 @@
-"""Starts by what is delivered: to the address of a hook, or as an event."""
+"""Runs that are started by webhook deliveries and events.
+
+Start with `routes.py`, which receives them. `queries.py` has its requests to the leader.
+"""

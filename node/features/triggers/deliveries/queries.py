@@ -1,4 +1,4 @@
-"""What any node may ask the leader about hooks, events and what was delivered."""
+"""The leader queries and mutations for webhooks, events and stored deliveries."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 _STARTED_MAX: Final = 1000
-"""By one request: this is worked out between two turns of the leader's event loop."""
+"""The most runs that one request can start. The leader finds the matches without yielding to its event loop."""
 
 
 class WebhookView(Struct, frozen=True, array_like=True):
-    """What a delivery to a hook is judged by, and starts. `now`: what the voters' clocks show."""
+    """The data needed to verify a webhook delivery and start its run. `now` is the time on the voters' clocks."""
 
     definition: Plain
     inputs: Value | None
     key: Value
     since: float
     now: float
-    is_marked: bool = False  # its workflow is: then nothing that it is sent is kept beside the run
+    is_marked: bool = False  # If the workflow has classified data, deliveries are stored only in their runs.
     is_paused: bool = False
 
 
@@ -46,7 +46,7 @@ def _starts_classified_workflow(leader: Coordinator, tenant: str, name: str) -> 
 
 
 class GetWebhook(Query[WebhookView], frozen=True, tag=9):
-    """Raises NotFound."""
+    """Returns the webhook of a schedule. Raises `NotFound`."""
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -72,7 +72,7 @@ class GetWebhook(Query[WebhookView], frozen=True, tag=9):
 
 
 class EventMatch(Struct, frozen=True, array_like=True):
-    """A schedule that an event starts. `event`: its place among those that were asked about; `now`: see HookView."""
+    """A schedule that an event starts. `event` is the event's index in the query; `now` is as in `WebhookView`."""
 
     event: int
     name: str
@@ -81,12 +81,14 @@ class EventMatch(Struct, frozen=True, array_like=True):
     since: float
     now: float
     is_seen: bool = True
-    """Else the sender is not told of it."""
+    """Whether the sender may see the schedule. If not, the response omits it."""
 
 
 class FindSchedulesByEvent(Query[list[EventMatch]], frozen=True, tag=10):
-    """Schedules for events of these types and sources, but for those that a rule lets nobody start who asks. Raises
-    AgreementNeeded, TooLarge."""
+    """Finds the schedules that match each (event type, source) and that the caller is allowed to start.
+
+    Raises `AgreementNeeded` or `TooLarge`.
+    """
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -115,7 +117,7 @@ class FindSchedulesByEvent(Query[list[EventMatch]], frozen=True, tag=10):
 
 
 class GetDelivery(Query[Value], frozen=True, tag=11):
-    """What a hook was sent. Raises NotFound."""
+    """Returns the content of a stored webhook delivery. Raises `NotFound`."""
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -144,11 +146,11 @@ _QUOTING_ERROR_PREFIXES: Final = (
     "the body",
     "the query",
 )
-"""So refusals begin that may have a part of what was sent."""
+"""The prefixes of error messages that may quote a part of the delivery."""
 
 
 class RecordRejectedDelivery(Mutation[None], frozen=True, tag=131):
-    """Write into the log that something that was sent is refused, and keep it."""
+    """Logs and stores a rejected delivery."""
 
     asked_by = "any node"
     tenant: str
@@ -159,7 +161,8 @@ class RecordRejectedDelivery(Mutation[None], frozen=True, tag=131):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         row = WebhookDelivery(leader.consensus_wall_time(), self.event or b"", self.reason)
-        if _starts_classified_workflow(leader, self.tenant, self.name):  # no erasure would find it
+        # Erasure would not find personal data here.
+        if _starts_classified_workflow(leader, self.tenant, self.name):
             what = self.reason.partition(":")[0]
             row = WebhookDelivery(
                 row.at,

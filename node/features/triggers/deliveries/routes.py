@@ -1,10 +1,10 @@
-"""What others send: events to /v1/events, and deliveries to the addresses of hooks.
+"""The routes that receive events (/v1/events) and webhook deliveries (/v1/hooks).
 
-A hook's address is its login: it has a part that nobody guesses. Where the sender signs what it sends, that is checked
-over the bytes as they came. One that is sent again counts once, by the sender's own id of it.
+A webhook's URL contains an unguessable token, which authenticates the sender. If the sender signs its deliveries, the
+signature is verified over the raw bytes. Redeliveries are deduplicated by the sender's own delivery ID.
 
-Whoever sets a hook up looks at two places: the sender's page, which shows our answer, and `schedules log`. So both say
-what is wrong, and the log keeps what was refused, to be taken later.
+A user who sets up a webhook looks at the sender's dashboard, which shows our response, and at `schedules log`. Both
+therefore explain errors, and rejected deliveries are stored so that they can be replayed.
 """
 
 from __future__ import annotations
@@ -70,16 +70,16 @@ from node.values.json_references import has_json_references, with_json_reference
 
 EVENTS_MAX: Final = 100
 RESULT_WAIT_S: Final = 60.0
-"""A hook with `answer` waits so long for its workflow: senders give up after 3 to 60 s."""
+"""The time that a webhook with `answer` waits for its workflow. Senders time out after 3 to 60 s."""
 WRONG_PER_S_MAX: Final = 5.0
-"""Addresses that are no hook's, from one other address, as for failed logins."""
+"""The rate limit for invalid webhook URLs per client address, like that for failed logins."""
 START_BATCH_MAX: Final = 100
 START_BATCH_BYTES_MAX: Final = 8 * 1024 * 1024
-"""Runs that events start in one go, if each has all that was sent: they travel together to the leader."""
+"""The size limit of a batch of starts for the leader, assuming that each contains the whole request body."""
 STORED_BODY_BYTES_MAX: Final = 2 * INPUTS_BYTES_MAX
-"""Of a longer body nothing is kept: JSON with its spaces is about so much longer than the value."""
+"""The largest body that is stored for replay. JSON with whitespace is about twice the size of its value."""
 REFUSED_PER_S_MAX: Final = 1.0
-"""Refused deliveries of one schedule that are kept: each is an entry of the log."""
+"""The rate limit for storing a schedule's rejected deliveries, because each one is a log entry."""
 PAUSED_RETRY_S: Final = 60
 """The `Retry-After` of a paused schedule. Only a person can resume it, so an immediate retry is pointless."""
 
@@ -111,7 +111,7 @@ def _check_stored(result: ExecutionView | ThaiyyalError) -> None:
 
 
 async def _parse_and_match_events(call: Call, body: bytes) -> tuple[list[CloudEvent], list[EventMatch]]:
-    """Those in a body, and what they start. Raises ApiError."""
+    """Return the events in a request body and the schedules that they start. Raises `ApiError`."""
     headers = header_map(call.request.headers.items())
     try:
         events = await call.server.decode(
@@ -127,7 +127,7 @@ async def _parse_and_match_events(call: Call, body: bytes) -> tuple[list[CloudEv
 
 
 async def _classify_events(call: Call, body: bytes) -> BodyClassification:
-    """All of it has the classes and subjects of the inputs that are made of it."""
+    """Classify the whole body with the data classes and subjects of all inputs that are derived from it."""
     if not call.node.opening.may_have_marks(call.caller.tenant, or_unheard=True):
         return BodyClassification()
     events, found = await _parse_and_match_events(call, body)
@@ -135,7 +135,7 @@ async def _classify_events(call: Call, body: bytes) -> BodyClassification:
     subjects = b""
     for each in found:
         schedule = definition_of(each.definition).body
-        with contextlib.suppress(NotFound, RequestInvalid):  # this run will be refused, and not the others
+        with contextlib.suppress(NotFound, RequestInvalid):  # Only this run will be rejected.
             if (
                 classification := await call.call_leader(
                     GetInputClassification(call.caller.tenant, None, schedule.workflow, schedule.version)
@@ -159,10 +159,11 @@ async def _classify_events(call: Call, body: bytes) -> BodyClassification:
     classify_body=_classify_events,
 )
 async def send_events(call: Call) -> AnyReply:
-    """CloudEvents 1.0: binary, structured, or up to 100 in a batch.
+    """Send CloudEvents 1.0 in binary or structured mode, or in a batch of up to 100.
 
-    Each schedule with a fitting `"when": {"event": …}` starts a run. The same `source` and `id` count once.
-    A paused schedule stores the event and runs it after `resume`. If its backlog is full, the response is 503.
+    Each schedule with a matching `"when": {"event": …}` starts a run. Events with the same `source` and `id` are
+    deduplicated. A paused schedule stores the event and runs it after `resume`. If its backlog is full, the response is
+    503.
     """
     body = await call.any_body()
     events, found = await _parse_and_match_events(call, body)
@@ -216,7 +217,7 @@ async def _start_by_events(
             outcome = {"name": one.name, "execution_id": result.id, "repeated": result.deduplicated}
         elif _is_duplicate(result):
             outcome = {"name": one.name, "execution_id": None, "repeated": True}
-        elif isinstance(result, Conflict):  # skipped, as the log says
+        elif isinstance(result, Conflict):  # The run was skipped and logged.
             outcome = {"name": one.name, "execution_id": None, "reason": result.message}
         elif isinstance(result, RequestInvalid | NotFound):
             await _record_rejected(call, call.caller.tenant, one.name, result.message, event.as_value)
@@ -236,7 +237,7 @@ async def _start_by_events(
 def _event_start_request(
     by: Caller, found: EventMatch, event: CloudEvent, id: str
 ) -> StartRequest | ThaiyyalError:
-    sent_id = f"{event.source}\n{event.id}"  # neither has a line break
+    sent_id = f"{event.source}\n{event.id}"  # Neither can contain a line break.
     try:
         return _start_request(by.tenant, found.name, found, event.as_value(), sent_id, by=by, id=id)
     except RequestInvalid as error:
@@ -244,7 +245,7 @@ def _event_start_request(
 
 
 def _is_duplicate(result: ExecutionView | ThaiyyalError) -> bool:
-    """It has started something already, when the schedule had another workflow."""
+    """Return whether the delivery already started a run when the schedule had a different workflow."""
     return isinstance(result, RequestInvalid) and result.detail_code == Conflict.code
 
 
@@ -262,7 +263,10 @@ def _start_request(
     id: str,
     claim: RunClaim = _UNSCHEDULED_CLAIM,
 ) -> StartRequest:
-    """`sent_id`: the sender's. Any thread may make it. Raises RequestInvalid."""
+    """Build the start request for a delivery or event. It can be called from any thread.
+
+    `sent_id` is the sender's ID, which is used for deduplication. Raises `RequestInvalid`.
+    """
     definition = definition_of(found.definition)
     request = run_request(
         tenant,
@@ -278,11 +282,11 @@ def _start_request(
         by=by,
         id=id,
     )
-    # With the same id it is the same, whatever else has changed.
+    # With a constant digest, the same ID is a duplicate even if the content differs.
     return replace(request, digest=b"sent", trace=current_trace.get())
 
 
-# ---- hooks -------------------------------------------------------------------------------------------------------
+# ---- webhooks ----------------------------------------------------------------------------------------------
 
 
 _PATH: Final = "/v1/hooks/{tenant}/{name}/{key}"
@@ -293,19 +297,19 @@ _PROBLEMS: Final = (400, 401, 404, 408, 413, 415, 422, 429, 502, 503, 507)
     f"POST {_PATH}", "sendToHook", Permission.OPEN, {200: "", 202: "Taken"}, any_body=True, problems=_PROBLEMS
 )
 async def receive_webhook(call: Call) -> AnyReply:
-    """What another system sends to the address of a schedule: JSON, a form, a text or a file.
+    """Send a delivery to a webhook: JSON, a form, text or a file.
 
-    202 when it is taken, for good; with `"answer": true` the result of the workflow, if that has ended within a minute.
-    A paused schedule stores the delivery and runs it after `resume`. It responds with 503 instead if its backlog is
-    full or if it has `"answer": true`.
-    A Slack command or interaction gets an empty 200 instead of 202, and waits at most 2 seconds for the result.
+    The response is 202 once the delivery is durably accepted. With `"answer": true`, it is the workflow's result if the
+    workflow ends within a minute. A paused schedule stores the delivery and runs it after `resume`. It responds with
+    503 instead if its backlog is full or if it has `"answer": true`. A Slack command or interaction gets an empty 200
+    instead of 202, and waits at most 2 seconds for the result.
     """
     return await _deliver(call)
 
 
 @Route(f"GET {_PATH}", "askHook", Permission.OPEN, {200: ""}, content="text/plain", problems=_PROBLEMS)
 async def verify_webhook_url(call: Call) -> AnyReply:
-    """The question by which some systems make sure that an address is right. Nothing is started by GET."""
+    """Respond to the challenge with which some senders verify a webhook URL. GET never starts a run."""
     return await _deliver(call)
 
 
@@ -313,12 +317,12 @@ async def verify_webhook_url(call: Call) -> AnyReply:
     f"OPTIONS {_PATH}", "askHookOptions", Permission.OPEN, {200: ""}, content="text/plain", problems=_PROBLEMS
 )
 async def verify_cloudevents_url(call: Call) -> AnyReply:
-    """The same of senders of CloudEvents."""
+    """Respond to the handshake with which CloudEvents senders verify a webhook URL."""
     return await _deliver(call)
 
 
 class WebhookRequest(NamedTuple):
-    """A request to a hook."""
+    """An HTTP request to a webhook URL."""
 
     method: str
     headers: dict[str, str]
@@ -357,15 +361,18 @@ async def _deliver(call: Call) -> AnyReply:
 
 
 def _rejected_event(webhook: WebhookView, incoming: WebhookRequest, key: str) -> Value:
-    """What is to be kept of a refused delivery; None: it is too big. Raises PostedTooMuch."""
+    """Return the event to store for a rejected delivery, or None if it is too large. Raises `TooManyFormFields`."""
     if len(incoming.body) > STORED_BODY_BYTES_MAX:
         return None
     return _parse_delivery(definition_of(webhook.definition).body.when.get("signed"), incoming, key).event
 
 
 def _parse_delivery(scheme: SignatureScheme | None, incoming: WebhookRequest, key: str) -> ParsedDelivery:
-    """Without the secret part of the address, which some proxies tell in a header and GitHub in the body: whoever reads
-    what a run got could start others by it. Raises PostedTooMuch."""
+    """Parse a delivery, and redact the URL's secret token in it. Raises `TooManyFormFields`.
+
+    Some proxies repeat the URL in a header, and GitHub repeats it in the body. Anyone who can read a run's inputs could
+    otherwise start more runs.
+    """
     headers = {name: value.replace(key, _REDACTED) for name, value in incoming.headers.items()}
     body = incoming.body.replace(key.encode(), _REDACTED.encode())
     return read_delivery(scheme, incoming.method, headers, incoming.query, body)
@@ -375,7 +382,10 @@ _REDACTED: Final = "***"
 
 
 async def _authenticate_webhook(call: Call, tenant: str, name: str) -> WebhookView:
-    """Raises NotFound for a wrong address, in whichever part; often, Overloaded."""
+    """Return the webhook if the URL's token is correct.
+
+    Raises the same 404 error whichever part of the URL is wrong, and `Overloaded` after too many wrong URLs.
+    """
     try:
         webhook = await call.call_leader(GetWebhook(tenant, name))
         key = call.parameters["key"].encode("utf-8", "replace")
@@ -395,14 +405,14 @@ async def _authenticate_webhook(call: Call, tenant: str, name: str) -> WebhookVi
 async def _verify_request(
     call: Call, webhook: WebhookView, incoming: WebhookRequest, by: Caller
 ) -> AnyReply | None:
-    """The answer to what starts nothing; None: it is a delivery, from whom it should be. Raises ApiError."""
+    """Return None for an authentic delivery, or the response to a verification request. Raises `ApiError`."""
     when = definition_of(webhook.definition).body.when
     try:
         try:
             return _verify_with_secrets(
                 when.get("signed"), await _signing_secrets(call, by.tenant, when), incoming, webhook.now
             )
-        except SignatureInvalid:  # a node without a replica may know a secret that was replaced
+        except SignatureInvalid:  # A node without a replica may have an outdated secret.
             await call.node.vault.catch_up(by.tenant)
             return _verify_with_secrets(
                 when.get("signed"), await _signing_secrets(call, by.tenant, when), incoming, webhook.now
@@ -416,12 +426,12 @@ async def _verify_request(
 def _verify_with_secrets(
     scheme: SignatureScheme | None, secrets: list[str], incoming: WebhookRequest, now: float
 ) -> Reply | None:
-    """Raises PostedTooMuch, SignatureInvalid, ApiError."""
+    """Do `_verify_request` with the given secrets. Raises `TooManyFormFields`, `SignatureInvalid` or `ApiError`."""
     result = challenge_reply(scheme, secrets, *incoming, now)
     if result is not None:
         return result
     if incoming.method != "POST":
-        if incoming.method in ("GET", "HEAD") and not incoming.query:  # a person, or a sender that tries it
+        if incoming.method in ("GET", "HEAD") and not incoming.query:  # A person or sender tests the URL.
             return Reply(b"This address is right. Send to it by POST.\n", content_type=_TEXT)
         raise ApiError("method_not_allowed", "send it by POST", headers={"Allow": "POST"})
     if scheme is not None:
@@ -430,7 +440,7 @@ def _verify_with_secrets(
 
 
 async def _signing_secrets(call: Call, tenant: str, when: dict[str, Any]) -> list[str]:
-    """By which deliveries may be signed. Raises Unavailable."""
+    """Return the secrets that deliveries may be signed with. Raises a 503 error if none is available."""
     names, vault = secret_names(when), call.node.vault
     if not names:
         return []
@@ -445,7 +455,10 @@ async def _signing_secrets(call: Call, tenant: str, when: dict[str, Any]) -> lis
 
 
 async def check_secrets(call: Call, when: dict[str, Any]) -> None:
-    """Before a signed hook is kept: its secrets are there, and such as its sender has. Raises ApiError, Unavailable."""
+    """Check that a signed webhook's secrets exist and fit its signature scheme, before it is saved.
+
+    Raises `ApiError` or `Unavailable`.
+    """
     tenant, names, vault = call.caller.tenant, secret_names(when), call.node.vault
     if not names:
         return
@@ -476,7 +489,7 @@ async def _start_run(call: Call, webhook: WebhookView, incoming: WebhookRequest,
     name, delivery = call.parameters["name"], id[2:]
 
     def build() -> StartRequest:
-        """All that takes longer for a big body; what it was read into is gone, too, when this is done."""
+        """Do all the work that grows with the size of the body, including freeing the parsed value."""
         read = _parse_delivery(when.get("signed"), incoming, call.parameters["key"])
         stored = (
             codec.encode(read.event)
@@ -499,19 +512,19 @@ async def _start_run(call: Call, webhook: WebhookView, incoming: WebhookRequest,
     wait_s = result_wait_s if when.get("answer") else 0.0
     [result] = await call.node.engine.start([request], wait_s=wait_s)
     if isinstance(result, Overloaded) and result.limit == CLIENTS_WAITING:
-        wait_s = 0.0  # nobody can wait for the result now, but nothing that was sent is lost
+        wait_s = 0.0  # Too many clients are waiting. Start without waiting, so that the delivery is not lost.
         [result] = await call.node.engine.start([request])
     _check_stored(result)
-    if isinstance(result, Conflict):  # skipped, as the log says; the sender has done its part
+    if isinstance(result, Conflict):  # The run was skipped and logged, so the sender must not retry.
         return _accepted_reply(incoming, delivery, None)
     if _is_duplicate(result):
         return _accepted_reply(incoming, None, None, repeated=True)
-    if isinstance(result, NotFound):  # the sender would take it for a wrong address
+    if isinstance(result, NotFound):  # A 404 would look like a wrong URL.
         raise ApiError("unavailable", result.message)
     if isinstance(result, ThaiyyalError):
         raise result
     if wait_s and result.status in TERMINAL and not has_json_references(result.final_output or b""):
-        return _result_reply(call, result)  # a sender could not ask for a value by its name
+        return _result_reply(call, result)  # Only without payload references, which a sender could not fetch.
     first = result.starter.delivery if result.starter is not None else delivery
     return _accepted_reply(incoming, first, result.id, repeated=result.deduplicated)
 
@@ -528,11 +541,11 @@ def _accepted_reply(
 _TEXT: Final = "text/plain; charset=utf-8"
 _MEDIA_TYPE: Final = re.compile(r"[\w.+-]{1,100}/[\w.+-]{1,100}(?:; ?charset=[\w-]{1,40})?", re.ASCII)
 _SANDBOX: Final = header_lines({"Content-Security-Policy": "sandbox"})
-"""A page among the results must not speak for this server."""
+"""The header that stops an HTML result from running with this server's origin."""
 
 
 def _result_reply(call: Call, view: ExecutionView) -> Reply:
-    """A text as it is, and a file as what it is; all else as JSON."""
+    """Return a workflow's result: a string as text, a file with its media type, and anything else as JSON."""
     if view.status != "completed":
         error = ApiError("workflow_failed", f"execution {view.id} has ended: {view.status}")
         return error_reply(error, call.request.request_id)
@@ -550,7 +563,7 @@ def _result_reply(call: Call, view: ExecutionView) -> Reply:
 
 
 async def _record_rejected(call: Call, tenant: str, name: str, why: str, event: Callable[[], Value]) -> None:
-    """So that whoever has set it up sees it, and can take it again."""
+    """Log and store a rejected delivery, so that the schedule's owner can see and replay it."""
     try:
         call.server.rate_limiter.take(
             f"refused to {tenant}/{name}", REFUSED_PER_S_MAX, limit="refused_per_s_max"
@@ -563,4 +576,4 @@ async def _record_rejected(call: Call, tenant: str, name: str, why: str, event: 
             stored = None
         await call.call_leader(RecordRejectedDelivery(tenant, name, new_execution_id()[2:], stored, why))
     except ThaiyyalError:
-        pass  # the sender is told in any case
+        pass  # The sender gets the original error in any case.

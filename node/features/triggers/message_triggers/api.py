@@ -1,4 +1,4 @@
-"""The routes that only schedules with a trigger have."""
+"""The routes that apply only to schedules with a message trigger."""
 
 from __future__ import annotations
 
@@ -41,8 +41,12 @@ _CLASSIFIED_REASON: Final = "its workflow is marked"
 
 
 class BeginBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/schedules/{name}/begin`: `at` a beginning that the trigger knows, or behind a `position`; of one
-    `partition`, or of all. Sent again under the same `key` (or header Idempotency-Key), it changes nothing."""
+    """The body of `POST /v1/schedules/{name}/begin`.
+
+    Give either `at`, a starting point that the trigger supports, or a `position` to continue after. The change applies
+    to one `partition`, or to all if that is omitted. A repeated request with the same `key` (or Idempotency-Key header)
+    has no effect.
+    """
 
     at: StartingPoint | None = None
     position: Annotated[str, Meta(max_length=position_bytes_max)] | None = None
@@ -51,8 +55,11 @@ class BeginBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class DryRunBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/schedules/{name}/dry-run`. `definition`: in place of the one that is kept, if any. `at`: from this
-    beginning on, instead of its positions."""
+    """The body of `POST /v1/schedules/{name}/dry-run`.
+
+    `definition` is used instead of the stored definition, if there is one. `at` is a starting point to read from
+    instead of the stored positions.
+    """
 
     definition: ScheduleBody | None = None
     at: StartingPoint | None = None
@@ -70,7 +77,7 @@ class DryRunBody(Struct, frozen=True, forbid_unknown_fields=True):
     row="schedules name",
 )
 async def seek_trigger(call: Call) -> AnyReply:
-    """Let a trigger go on from another place: messages start again, or are passed over."""
+    """Move a trigger to another position, to replay or skip messages."""
     fields = await call.read(BeginBody)
     if (fields.at is None) == (fields.position is None):
         raise invalid_value("at", "give this (earliest, latest, …) or `position`, one of the two")
@@ -101,7 +108,7 @@ async def seek_trigger(call: Call) -> AnyReply:
     is_audited=True,
 )
 async def dry_run(call: Call) -> AnyReply:
-    """What the next messages of a trigger would start. None is acknowledged, and nothing is kept."""
+    """Preview the executions that a trigger's next messages would start. Nothing is acknowledged or stored."""
     fields, key = await call.read(DryRunBody), (call.caller.tenant, call.parameters["name"])
     if fields.definition is not None:
         if not any("." in name for name in fields.definition.when):
@@ -153,7 +160,7 @@ async def _dry_run_item(
 
 
 async def build_replay_request(call: Call, plan: ManualRunPlan, execution_id: str) -> StartRequest:
-    """For a message that was refused, by the schedule and the workflow as they are now."""
+    """Build the request that replays a rejected message with the current schedule and workflow."""
     key, by = (call.caller.tenant, call.parameters["name"]), call.caller.subject
     event = codec.decode(await call.call_leader(GetRejectedMessage(*key, execution_id))).get(
         REJECTED_EVENT_INPUT

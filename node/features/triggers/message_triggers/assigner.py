@@ -1,6 +1,6 @@
-"""The leader gives each partition to a node, and asks those nodes each second how they stand.
+"""Assigns each partition to a node, and polls those nodes for their status every second. Runs on the leader.
 
-Nothing here keeps a message from starting twice: the ledger does. Without triggers nothing wakes.
+The ledger, not this module, prevents duplicate starts. The loop does not wake up if there are no triggers.
 """
 
 from __future__ import annotations
@@ -33,17 +33,17 @@ from node.features.triggers.message_triggers.wire import (
 )
 
 _TAKEOVER_WAIT_S, _POLL_S = 3.0, 0.1
-"""A new leader waits so long for the members to report, while holders go on."""
+"""The time that a new leader waits for members to report, and its poll interval. Holders continue meanwhile."""
 _RESPONSE_TIMEOUT_S: Final = 3.0
 _YIELD_FACTOR: Final = 10.0
-"""For so many times as long as placing has taken, the leader does other things."""
+"""The pause between consecutive rebalances, as a multiple of the time that the last one took."""
 _FAILURES_MAX: Final = 5
-"""In a row, which takes some 8 s: then another node tries."""
+"""The number of consecutive failures (about 8 s) after which an assignment moves to another node."""
 _decode_response: Final = msgspec.msgpack.Decoder(AssignmentResponse).decode
 
 
 class PartitionAssigner:
-    """Owner of the board."""
+    """Distributes assignments to nodes, and maintains the `AssignmentRegistry`."""
 
     def __init__(self, leader: Coordinator, calls: UnaryRpc, watch: LeaderWatch) -> None:
         self._leader = leader
@@ -55,10 +55,9 @@ class PartitionAssigner:
         self._is_new_leader = self._has_changed = False
         self._version = 0
         self._eligible: dict[ConsumerRequirements, tuple[str, ...]] = {}
-        self._assignments: dict[str, dict[AssignmentKey, int]] = {}  # by node, with stamps
-        self._confirmed: dict[
-            str, tuple[int, dict[AssignmentKey, int] | None]
-        ] = {}  # what a node has; None: unknown
+        self._assignments: dict[str, dict[AssignmentKey, int]] = {}  # node -> assignment -> stamp
+        # The version and assignments that each node has confirmed. None means unknown.
+        self._confirmed: dict[str, tuple[int, dict[AssignmentKey, int] | None]] = {}
         self._failed: dict[AssignmentKey, list[str]] = {}
         self._unplaced = 0
         leader.leader.on_leadership_change.append(self._on_leadership_change)
@@ -77,7 +76,7 @@ class PartitionAssigner:
         self._wake.set()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Rebalance and poll the holders whenever this node is the leader, until cancelled."""
         leader = self._leader
         while True:
             if leader.is_leading and (self._eligible or self._confirmed):
@@ -124,7 +123,7 @@ class PartitionAssigner:
             names = [name for name in partitions.keys_for(key) if not partitions[(*key, name)].is_gone]
             for name in [*names, None] if trigger.has_partitions else names:
                 eligible[(*key, name)] = self._eligible[requirements]
-        self._failed = {  # when all have failed it goes round again
+        self._failed = {  # Start over once all eligible nodes have failed.
             assignment: nodes[-1:] if set(nodes).issuperset(eligible[assignment]) else nodes
             for assignment, nodes in self._failed.items()
             if assignment in eligible
@@ -142,11 +141,11 @@ class PartitionAssigner:
             if before.get(node, {}).get(assignment) != stamp:
                 registry.reports.pop(assignment, None)
         self._unplaced = sum(not nodes for nodes in eligible.values())
-        if len(registry.holders) + self._unplaced < len(eligible):  # on their way from one node to another
+        if len(registry.holders) + self._unplaced < len(eligible):  # Some are moving between nodes.
             self._on_change()
 
     async def _sync_node(self, node: str) -> None:
-        """A node that cannot be told gives up its duties by itself."""
+        """Send a node its assignments and collect its reports. An unreachable node stops when its lease expires."""
         assignments = self._assignments.get(node, {})
         version, confirmed = self._confirmed.pop(node, (0, None))
         if node not in self._leader.leader.scheduler.workers:
@@ -180,7 +179,7 @@ class PartitionAssigner:
                 self._has_changed = True
 
     def stats(self) -> dict[str, Any]:
-        """Of the whole cluster."""
+        """Return the cluster-wide trigger metrics."""
         reports = self._registry.reports.values()
         states = Counter(each.state for each in reports)
         return {

@@ -1,4 +1,4 @@
-"""Something that a node does for a trigger until it is told to stop: tried again after pauses, and reported."""
+"""The long-running tasks that a node performs for a trigger, with retries, backoff and status reports."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 STOP_S: Final = 1.5
-"""To acknowledge what has been started."""
+"""The grace period in which a stopping task can acknowledge the messages that it has started."""
 _PAUSE_S, _PAUSE_S_MAX = 0.5, 15.0
 _LIST_EVERY_S: Final = 30.0
 _RATE_S: Final = 10.0
@@ -38,7 +38,7 @@ _NAME_CHARS_MAX, _MESSAGE_CHARS_MAX = 500, 1000
 
 
 class MessageSources(Protocol):
-    """See `Hosts`."""
+    """The interface for listing and reading partitions. `Hosts` implements it."""
 
     async def partitions(self, source: PackageTrigger) -> list[str]: ...
 
@@ -49,7 +49,7 @@ class MessageSources(Protocol):
 
 @dataclass(slots=True, kw_only=True)
 class ConsumerContext:
-    """What the duties of one node share."""
+    """The dependencies and counters that all assignment tasks of a node share."""
 
     node_id: str
     call_leader: LeaderCaller
@@ -58,27 +58,27 @@ class ConsumerContext:
     encryptor_for_new: Callable[[str], Awaitable[object]]
     rng: random.Random = field(default_factory=random.Random)
     counts: Counter[str] = field(default_factory=Counter)
-    backlog_lock: asyncio.Lock = field(default_factory=asyncio.Lock)  # see sending.py
+    backlog_lock: asyncio.Lock = field(default_factory=asyncio.Lock)  # See committer.py.
     clock_offset: float = 0.0
 
     def cluster_time(self) -> float:
-        """As the leader has last said it."""
+        """Return the current Unix time, based on the time that the leader sent last."""
         return asyncio.get_running_loop().time() + self.clock_offset
 
 
 class ReadSessionSuperseded(Exception):
-    """The schedule has changed, or another reading was opened."""
+    """The schedule has changed, or another read session was opened."""
 
 
 def source_of(tenant: str, definition: ScheduleDefinition, pin: str) -> PackageTrigger:
-    """Of a schedule that has a trigger."""
+    """Return the message source of a schedule, which must have a message trigger."""
     subscription = definition.subscription
     assert subscription is not None
     return PackageTrigger(pin, subscription.type, tenant, definition.body.workflow, subscription.fields)
 
 
 class AssignmentTask:
-    """Owner of its report."""
+    """The base class that runs one assignment, retries it after failures, and tracks its status."""
 
     def __init__(self, consumer_context: ConsumerContext, assignment: AssignmentKey, stamp: int) -> None:
         self.stamp = stamp
@@ -97,11 +97,11 @@ class AssignmentTask:
         self._rate, self._rate_at = 0.0, self._loop.time()
 
     async def _work(self) -> None:
-        """Until it stops, fails or has ended."""
+        """Do the work until it is stopped, fails or ends."""
         raise NotImplementedError
 
     async def run(self) -> None:
-        """Until `stop`."""
+        """Run `_work` repeatedly, with exponential backoff, until `stop` is called."""
         with suppress(TimeoutError):
             try:
                 async with asyncio.timeout(None) as self._stop_timeout:
@@ -121,7 +121,7 @@ class AssignmentTask:
             if error.code != "connection_changed":
                 self._failures += 1
                 self._record_failure(error)
-        except Exception:  # one trigger must not end the node
+        except Exception:  # One trigger must not crash the node.
             log.exception(
                 "a trigger cannot be read", extra={"event": "triggers.crashed", **self._log_fields()}
             )
@@ -131,7 +131,7 @@ class AssignmentTask:
             )
 
     def stop(self) -> None:
-        """At once if it waits, else within STOP_S."""
+        """Stop the task: immediately if it is waiting, and otherwise within `STOP_S`."""
         if self._is_stopping:
             return
         self._is_stopping = True
@@ -141,7 +141,7 @@ class AssignmentTask:
             self._wait_timeout.reschedule(self._loop.time())
 
     async def _wait_for(self, seconds: float, wait: Callable[[], Awaitable[T]]) -> T | None:
-        """None: the time is over, or it stops."""
+        """Return the result of `wait()`, or None if it times out or the task is stopped."""
         if self._is_stopping:
             return None
         try:
@@ -166,7 +166,7 @@ class AssignmentTask:
         self._consumer_context.counts["failures"] += 1
 
     def _warn(self, text: str) -> None:
-        """Show a warning from the trigger's package until the duty ends."""
+        """Show a warning from the trigger's package until the assignment ends."""
         text = text[:_MESSAGE_CHARS_MAX]
         if text not in self._warnings:
             self._warnings = (text, *self._warnings)[:WARNINGS_MAX]
@@ -185,7 +185,7 @@ class AssignmentTask:
         self._rate_at = now
 
     def report(self) -> AssignmentReport:
-        """The rate is of the last ten seconds or so."""
+        """Return the current status. The message rate is averaged over about ten seconds."""
         self._update_rate(0)
         failures = self._failures if self._state == "failing" else 0
         rate = round(self._rate, 2)
@@ -195,7 +195,7 @@ class AssignmentTask:
 
 
 class PartitionLister(AssignmentTask):
-    """Asks a trigger's server for its partitions."""
+    """Polls a trigger's server for its partitions, and reports changes to the leader."""
 
     async def _work(self) -> None:
         consumer_context, key = self._consumer_context, self._assignment[:2]

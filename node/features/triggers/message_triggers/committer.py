@@ -1,7 +1,7 @@
-"""The steps of one reading on their way into the log.
+"""Commits the steps of one read session to the Raft log.
 
-After anything but a yes for each, the holder asks how far the ledger is, and sends the rest again under new ids. So it
-need not know what became of a proposal: if that still arrives, one of the two is not the next step.
+Unless every step succeeds, the holder queries the ledger's progress and resends the rest with new execution IDs. It
+never needs the outcome of an in-doubt write: if the original still arrives, only one of the two is the next step.
 """
 
 from __future__ import annotations
@@ -30,16 +30,18 @@ from node.values.classified_inputs import CLASSIFICATION_NEEDED
 from node.values.policy_keys import KEYS_NEEDED
 
 _SMALL_BATCH_MAX, _BATCH_SIZE_MAX = 8, 128
-"""Partitions with more than a few starts take turns on their node: with all of their backlogs at once the leader would
-miss its heartbeats."""
+"""The largest batch of starts that is sent without the node's backlog lock, and the largest batch overall.
+
+If all partitions sent their backlogs at once, the leader would miss its heartbeats.
+"""
 _BATCH_BYTES_MAX: Final = 4 * 1024 * 1024
 _TIME_SLICE_S: Final = 0.005
-"""Of filling in inputs; then others have the event loop."""
+"""The time spent rendering inputs before yielding to the event loop."""
 _NON_MESSAGE_ERRORS: Final = (CLASSIFICATION_NEEDED, KEYS_NEEDED, "payload_unknown")
 
 
 class LedgerCommitter:
-    """`obstacle`: why the last call has not got all of its steps through, if that is worth telling."""
+    """Sends steps to the leader. `obstacle` is the error that blocked the last call, if it is worth reporting."""
 
     def __init__(
         self,
@@ -53,16 +55,16 @@ class LedgerCommitter:
         self._slice = slice_of(key)
         self._builder = builder
         self._classification_query = classification_query
-        self._classification_cache: list[
-            WorkflowClassification | None
-        ] = []  # asked once for a call, if at all
-        self._refused: dict[int, tuple[str, bool]] = {}  # by step: why, and whether its inputs are left out
+        # Fetched lazily, at most once per call.
+        self._classification_cache: list[WorkflowClassification | None] = []
+        # step number -> (reason, whether its inputs are omitted)
+        self._refused: dict[int, tuple[str, bool]] = {}
         self._batch_size = _BATCH_SIZE_MAX
-        self._needs_progress_check = False  # room is short, or nobody knows what has counted
+        self._needs_progress_check = False  # Capacity is low, or a write is in doubt.
         self.obstacle: ThaiyyalError | None = None
 
     async def send(self, steps: Sequence[PlannedLedgerStep]) -> int:
-        """How many of the first ones are known to count. Raises Superseded."""
+        """Send steps, and return how many leading ones are known to be committed. Raises `ReadSessionSuperseded`."""
         self.obstacle, self._classification_cache = None, []
         try:
             count = await self._send(steps)
@@ -78,7 +80,10 @@ class LedgerCommitter:
         return count
 
     async def capacity(self, reading: int, *, tests_start: bool) -> int:
-        """Return the number of executions that can start now. If it is 0, `obstacle` says why. Raises Superseded."""
+        """Return the number of executions that can start now. If it is 0, `obstacle` says why.
+
+        Raises `ReadSessionSuperseded`.
+        """
         self.obstacle, self._classification_cache = None, []
         try:
             progress = await self._progress(reading)
@@ -147,7 +152,10 @@ class LedgerCommitter:
         return progress
 
     async def _reject_if_invalid(self, planned: PlannedLedgerStep, error: ThaiyyalError) -> bool:
-        """Is it the fault of the message? Not if a failed execution with nothing else in it is refused as well."""
+        """Record the message as rejected if it caused the error, and return whether it did.
+
+        It did not cause the error if a failed execution without the rendered inputs is rejected as well.
+        """
         if not isinstance(error, RequestInvalid | TooLarge):
             return False
         if isinstance(error, RequestInvalid) and error.detail_code in _NON_MESSAGE_ERRORS:
@@ -161,7 +169,11 @@ class LedgerCommitter:
         return True
 
     async def _safe_reason(self, error: ThaiyyalError) -> str:
-        """Reasons are stored as they are. Only those of the leader, who reads nothing sealed, surely quote nothing."""
+        """Return the error's message without any part that could quote sensitive data.
+
+        Reasons are stored unencrypted. Only the leader's errors are sure to quote nothing, because it does not read
+        encrypted values.
+        """
         if isinstance(error, RequestInvalid) and not error.problems and ":" in error.message:
             is_encrypted = await self._consumer_context.encryptor_for_new(self._key[0]) is not None
             if is_encrypted or await self._get_classification() is not None:
@@ -176,7 +188,7 @@ class LedgerCommitter:
         return self._classification_cache[0]
 
     async def _requests(self, steps: Sequence[PlannedLedgerStep]) -> list[StartRequest]:
-        """Of the first ones that start something."""
+        """Build start requests for the leading steps that have messages, up to the size limit."""
         builder, clock = self._builder, asyncio.get_running_loop().time
         builder.set_time(self._consumer_context.cluster_time())
         requests: list[StartRequest] = []
@@ -214,5 +226,5 @@ class LedgerCommitter:
 
 
 def is_capacity_error(obstacle: ThaiyyalError) -> bool:
-    """Does it go by itself, when executions end?"""
+    """Return whether the error is a lack of capacity, which clears automatically as executions end."""
     return isinstance(obstacle, Overloaded | StorageFull)

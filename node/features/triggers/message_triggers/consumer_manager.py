@@ -1,4 +1,4 @@
-"""What this node does for triggers, as its leader says."""
+"""Runs the trigger assignments that the leader gives to this node."""
 
 from __future__ import annotations
 
@@ -25,12 +25,15 @@ from node.features.triggers.message_triggers.wire import (
 )
 
 _LEASE_S: Final = 15.0
-"""Without a word of a leader it lets go: a broker gives nobody else what it has delivered here."""
+"""The time without contact from a leader after which the node stops consuming.
+
+Until it does, a broker will not redeliver this node's unacknowledged messages to another node.
+"""
 _decode_request: Final = msgspec.msgpack.Decoder(AssignmentRequest).decode
 
 
 class ConsumerManager:
-    """Owner of the duties of this node, each a task."""
+    """Runs one asyncio task for each assignment of this node."""
 
     def __init__(self, consumer_context: ConsumerContext) -> None:
         self._consumer_context = consumer_context
@@ -42,7 +45,7 @@ class ConsumerManager:
         self._lease: asyncio.TimerHandle | None = None
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Host the assignment tasks until cancelled."""
         async with asyncio.TaskGroup() as self._group:
             try:
                 await asyncio.Event().wait()
@@ -51,7 +54,7 @@ class ConsumerManager:
                 self._renew_lease()
 
     async def handle_assignments(self, caller: str, payload: bytes) -> bytes:
-        """Answers `Hold`, once what it is not to do any more has ended."""
+        """Apply an `AssignmentRequest`, wait for revoked assignments to stop, and return the changed reports."""
         request = _decode_request(payload)
         if self._group is None:
             raise Unavailable("the node starts or stops")
@@ -100,14 +103,14 @@ class ConsumerManager:
                 self._assignments[assignment] = each, task
 
     async def stop_all(self) -> None:
-        """See Part."""
+        """Stop all assignments before shutdown, and wait up to `STOP_S` for them to end."""
         self._group = None
         self._reconcile({})
         if self._stopping:
             await asyncio.wait(self._stopping.values(), timeout=STOP_S)
 
     def stats(self) -> dict[str, Any]:
-        """Of this node."""
+        """Return this node's trigger metrics."""
         counts = self._consumer_context.counts
         totals = {f"{name}_total": counts[name] for name in ("messages", "refused", "repeated", "failures")}
         return {"partitions": sum(assignment[2] is not None for assignment in self._assignments), **totals}

@@ -1,4 +1,4 @@
-"""A dry run on a node that could hold the trigger: its next messages are read, and none is acknowledged."""
+"""Performs a trigger's dry run on an eligible node: reads the next messages without acknowledging them."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ from node.worker.hosts.interfaces import PackageTrigger, TriggerEventStream, Tri
 from thaiyyal.contract.triggers import TriggerContext
 
 DRY_RUNS_MAX: Final = 8
-"""At once, on one node."""
+"""The most concurrent dry runs on one node."""
 SHOWN_BYTES_MAX: Final = 256 * 1024
-"""Of a message in a dry run."""
+"""The largest message that a dry run shows."""
 _PARTITIONS_AT_ONCE: Final = 32
 _FIRST_MESSAGE_S, _NEXT_MESSAGE_S = 5.0, 1.0
-"""Of silence, before the first message of a partition and behind one."""
+"""The time to wait for the first message of a partition, and for each further one."""
 _decode_peek: Final = msgspec.msgpack.Decoder(PeekRequest).decode
 
 
 class MessagePeeker:
-    """Answers `Peek`."""
+    """Handles `PeekRequest`s from the leader."""
 
     def __init__(self, sources: MessageSources) -> None:
         self._sources = sources
         self._slots = asyncio.Semaphore(DRY_RUNS_MAX)
 
     async def peek(self, caller: str, payload: bytes) -> bytes:
-        """Raises Conflict with what the trigger has failed for, Overloaded."""
+        """Return the next messages, encoded. Raises `Conflict` with the trigger's error, or `Overloaded`."""
         if self._slots.locked():
             raise Overloaded(f"{DRY_RUNS_MAX} dry runs are under way", limit="dry_runs_max")
         peek = _decode_peek(payload)
@@ -81,7 +81,7 @@ class MessagePeeker:
 async def _read_into(
     found: list[PeekedMessage], reading: TriggerEventStream, partition: str, count: int
 ) -> None:
-    """Raises TimeoutError when nothing more comes."""
+    """Append messages to `found` until it has `count`. Raises `TimeoutError` when no more arrive."""
     has_any = was_empty = False
     async with asyncio.timeout(_FIRST_MESSAGE_S) as idle_timeout:
         while len(found) < count and (reads := await reading.take()):
@@ -91,7 +91,7 @@ async def _read_into(
                 shown = value if len(value) <= SHOWN_BYTES_MAX else b""
                 found.append(PeekedMessage(partition, read.position, shown, read.problem))
             if not has_any and (before := reads.index(messages[0]) if messages else len(reads)):
-                await reading.acknowledge(before)  # no messages, but they count for the prefetch
+                await reading.acknowledge(before)  # These events are not messages, but use up the prefetch.
             has_any = has_any or bool(messages)
             if messages or (reads[-1].behind == 0 and not was_empty):
                 was_empty = not messages

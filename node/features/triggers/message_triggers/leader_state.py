@@ -1,4 +1,7 @@
-"""What only the leader knows of triggers, and no next one: who may read, who does, and what they report."""
+"""The leader's in-memory view of message triggers: eligible nodes, assignments and status reports.
+
+It is not replicated, so a new leader has to rebuild it.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class AssignmentRegistry:
-    """Written by the office, read by questions."""
+    """The holder and status of each assignment. `PartitionAssigner` writes it, and queries read it."""
 
     calls: UnaryRpc | None = None
     holders: dict[AssignmentKey, str] = field(default_factory=dict)
@@ -32,14 +35,14 @@ _registries: Final[WeakKeyDictionary[Coordinator, AssignmentRegistry]] = WeakKey
 
 
 def registry_of(leader: Coordinator) -> AssignmentRegistry:
-    """Empty while it does not lead."""
+    """Return a coordinator's registry, which is empty while it is not the leader."""
     if leader not in _registries:
         _registries[leader] = AssignmentRegistry()
     return _registries[leader]
 
 
 class ConsumerRequirements(NamedTuple):
-    """Of a node that is to read a trigger."""
+    """The requirements that a node must meet to consume from a trigger."""
 
     tenant: str
     pin: str
@@ -49,12 +52,12 @@ class ConsumerRequirements(NamedTuple):
 
 
 def consumer_requirements(tenant: str, trigger: MessageTrigger) -> ConsumerRequirements:
-    """As of a task."""
+    """Return a trigger's requirements. Its queue and labels work like those of a task."""
     return ConsumerRequirements(tenant, trigger.pin, trigger.queue, *labels_of(trigger.labels))
 
 
 def eligible_nodes(leader: Coordinator, requirements: ConsumerRequirements) -> tuple[str, ...]:
-    """Those that fit best now."""
+    """Return the available nodes that meet the requirements and best match the preferred labels."""
     if requirements.queue in leader.state.paused_queues:
         return ()
     required = (
@@ -72,7 +75,7 @@ def eligible_nodes(leader: Coordinator, requirements: ConsumerRequirements) -> t
 
 
 def explain_no_node(leader: Coordinator, requirements: ConsumerRequirements) -> str:
-    """Where `nodes_for` has none."""
+    """Explain why `eligible_nodes` found no node."""
     if requirements.queue in leader.state.paused_queues:
         return f"its queue {requirements.queue!r} is paused"
     texts = []

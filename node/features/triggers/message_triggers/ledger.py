@@ -1,19 +1,22 @@
-"""How far a partition is, and the steps by which its holder moves that. Pure.
+"""The ledger that tracks a partition's progress and deduplicates its messages. This module does no I/O.
 
-A holder opens a *reading*, which ends the one before, and numbers its steps from 0. A step counts only in the present
-reading, and only as the next one; it is in one command with the start of its messages. Within a reading a number always
-means the same messages. So a step may be sent any number of times and in any order: what counts is a prefix, once.
+The node that holds a partition opens a *read session* (the field `reading`), which ends the previous one, and numbers
+its steps from 0. A step is applied only if it is the next one of the current session. It is in the same command as the
+start of its messages. Within a session, a step number always refers to the same messages. Steps can therefore be sent
+any number of times and in any order: a prefix of them is applied, exactly once.
 
-Where the server has no positions, messages are known by keys, each in one of four lists:
+If the server has no positions, each message is identified by a key, which is a hash of its ID or else of its content.
+Keys move through four lists:
 
-    started ─> unacked ─ acknowledged ─> acked (only ids; the key of a content is dropped)
+    started ─> unacked ─ acknowledged ─> acked (ID keys only; content keys are dropped)
                   │                        │ sweep
-                  └── another reading ─> left ─ sweep ─> forgotten
-                              └── ids ─> astray
+                  └──── new session ───> left ─ sweep ─> forgotten
+                              └── ID keys ─> astray
 
-The log and the server cannot learn of an acknowledgement at once. With the server first, a break leaves the key of a
-message that never comes again, and an equal one is taken for it. With the log first, a break starts a message twice. So
-the server is first while contents tell messages apart, and the log once a partition `has_equals`.
+An acknowledgement cannot reach the Raft log and the server atomically. If the server is first, a crash leaves the key
+of a message that is never redelivered, and an equal message is mistaken for it. If the log is first, a crash starts a
+message twice. The server is therefore first as long as contents are unique, and the log is first once the partition
+`has_equals`.
 """
 
 from __future__ import annotations
@@ -32,49 +35,51 @@ if TYPE_CHECKING:
 
 KEY_BYTES: Final = 8
 ACKED_IDS_MAX: Final = 32_768
-"""Acknowledged messages of a partition that are still known by their ids: a broker that is killed delivers those of its
-last seconds again."""
+"""The number of acknowledged IDs that a partition remembers. A killed broker redelivers its last few seconds."""
 ORPHANED_IDS_MAX: Final = 4096
-"""Ids that broken readings have left unacknowledged. They are kept for any time; the oldest are forgotten."""
+"""The most unacknowledged IDs retained from interrupted sessions. They never expire; the oldest are evicted."""
 RECENT_CONTENTS_MAX: Final = 1024
-"""The last messages without ids among which a reading notices equal ones."""
+"""The number of recent messages without IDs that a session checks for equal content."""
 LEFTOVER_KEYS_MAX: Final = ACKED_IDS_MAX + 10_000
-"""Keys from before the last sweep and of earlier readings; the oldest are forgotten."""
+"""The most keys retained from earlier sessions and from before the last sweep. The oldest are evicted."""
 BATCH_BYTES_MAX: Final = 8 * 1024 * 1024
-"""A `batch` ends before the message that would make it bigger."""
+"""The size limit of a `batch`. A batch ends before the message that would exceed it."""
 
 
 class LedgerStep(Struct, array_like=True, gc=False):
-    """What some events in a row change."""
+    """The change to a ledger that a sequence of consecutive events causes."""
 
     partition: str
     reading: int
     number: int
-    released: int = 0  # see Ledger
-    position: str | None = None  # None: it stays
-    messages: int = 0  # that it starts
-    repeated: int = 0  # that had started something before
-    keys: Plain = b""  # of both
-    used_up: Plain = b""  # of `left`: each stands for one delivery
+    released: int = 0  # See `PartitionLedger`.
+    position: str | None = None  # None leaves the position unchanged.
+    messages: int = 0  # The number of new messages that the step starts.
+    repeated: int = 0  # The number of duplicates.
+    keys: Plain = b""  # The keys of the new messages and the duplicates.
+    used_up: Plain = b""  # The keys to remove from `left`. Each matches one redelivery.
     sweeps: bool = False
     finds_equals: bool = False
 
 
 class PartitionLedger(Struct, array_like=True):
-    """Changed in place, by `apply`; the holder has a copy, which is ahead by the steps that are on their way."""
+    """The progress and the deduplication keys of one partition.
+
+    `apply` mutates it in place. The holder has a copy that also includes its uncommitted steps.
+    """
 
     reading: int = 0
-    steps: int = 0  # of this reading
+    steps: int = 0  # The number of steps applied in this session.
     position: str | None = None
-    released: int = 0  # messages of this reading that have left `unacked`
+    released: int = 0  # The number of this session's messages that have left `unacked`.
     unacked: bytearray = field(default_factory=bytearray)
     acked: bytearray = field(default_factory=bytearray)
     left: bytearray = field(default_factory=bytearray)
     astray: bytearray = field(default_factory=bytearray)
-    has_equals: bool = False  # messages without ids
+    has_equals: bool = False  # Whether distinct messages without IDs can have equal content.
 
     def open(self, reading: int) -> None:
-        """Nothing of the reading before counts any more. `reading`: its number at least."""
+        """Start a session whose number is at least `reading`. Steps of earlier sessions are no longer accepted."""
         self.reading, self.steps, self.released = max(reading, self.reading + 1), 0, 0
         keys = _split_keys(bytes(self.unacked))
         ids = dict.fromkeys(filter(_is_id_key, keys))
@@ -85,18 +90,18 @@ class PartitionLedger(Struct, array_like=True):
         self.unacked.clear()
 
     def copy(self) -> PartitionLedger:
-        """For its holder."""
+        """Return an independent copy for the partition's holder."""
         lists = self.unacked[:], self.acked[:], self.left[:], self.astray[:]
         return PartitionLedger(
             self.reading, self.steps, self.position, self.released, *lists, self.has_equals
         )
 
     def is_next(self, step: LedgerStep) -> bool:
-        """Would it count?"""
+        """Return whether the step is the next one of the current session."""
         return step.number == self.steps and step.reading == self.reading
 
     def advance(self, step: LedgerStep) -> None:
-        """By the next step."""
+        """Apply the next step."""
         self.steps += 1
         if step.position is not None:
             self.position = step.position
@@ -111,12 +116,12 @@ class PartitionLedger(Struct, array_like=True):
             self.left, self.acked = self.acked, bytearray()
 
     def record_equal_messages(self) -> None:
-        """Contents of earlier readings are dropped: the server may have their acknowledgements."""
+        """Set `has_equals`, and drop the content keys of earlier sessions, which may already be acknowledged."""
         self.has_equals = True
         self.left = bytearray().join([key for key in _split_keys(bytes(self.left)) if _is_id_key(key)])
 
     def release(self, released: int) -> None:
-        """The server has, or is about to get, the acknowledgements of the first so many messages of this reading."""
+        """Record that the session's first `released` messages are acknowledged to the server, or are about to be."""
         size = max(released - self.released, 0) * KEY_BYTES
         self.acked += b"".join([key for key in _split_keys(bytes(self.unacked[:size])) if _is_id_key(key)])
         del self.acked[: -ACKED_IDS_MAX * KEY_BYTES]
@@ -125,7 +130,7 @@ class PartitionLedger(Struct, array_like=True):
 
 
 class PlannedLedgerStep(Struct):
-    """A step with its messages, none if it starts nothing. It stands for so many `reads`."""
+    """A step with the messages that it starts, if any. `reads` is the number of events that it covers."""
 
     step: LedgerStep
     messages: list[TriggerItem]
@@ -133,7 +138,7 @@ class PlannedLedgerStep(Struct):
 
 
 class LedgerPlanner:
-    """The holder's side: events become steps. Owner of its copy of the ledger."""
+    """Turns the events that a holder reads into steps, and maintains the holder's copy of the ledger."""
 
     def __init__(
         self,
@@ -145,7 +150,10 @@ class LedgerPlanner:
         salt: str,
         equals: bool | None = None,
     ) -> None:
-        """`batch`: messages of one step at most. `equals`: whether there are any; None: that is to be seen."""
+        """Create a planner whose steps have at most `batch` messages.
+
+        `equals` says whether distinct messages can have equal content. If it is None, the planner detects that.
+        """
         self.ledger = ledger
         self._partition = partition
         self._has_positions = has_positions
@@ -156,11 +164,11 @@ class LedgerPlanner:
 
     @property
     def releases_first(self) -> bool:
-        """Must the log know of an acknowledgement before the server?"""
+        """Whether an acknowledgement must be in the Raft log before it is sent to the server."""
         return self.ledger.has_equals and self._equals is not False
 
     def plan(self, reads: Sequence[TriggerItem]) -> list[PlannedLedgerStep]:
-        """Only the last step may be without messages. Events behind it change nothing."""
+        """Group events into steps. Only the last step can have no messages, and events after it change nothing."""
         found: list[PlannedLedgerStep] = []
         planned, size = PlannedLedgerStep(self._next_step(), []), 0
         for read in reads:
@@ -176,14 +184,14 @@ class LedgerPlanner:
         return found
 
     def sweep(self) -> PlannedLedgerStep:
-        """What has not come again by now will not."""
+        """Return a step that forgets the keys in `left`, whose messages will no longer be redelivered."""
         step = self._next_step()
         step.sweeps = True
         self.ledger.advance(step)
         return PlannedLedgerStep(step, [])
 
     def acknowledged(self, steps: Sequence[PlannedLedgerStep]) -> None:
-        """See `Ledger.release`; the next step says so."""
+        """Release the keys of these steps in the local ledger. The next step carries the release to the log."""
         if not self._has_positions:
             self.ledger.release(
                 self.ledger.released + sum(len(each.step.keys) for each in steps) // KEY_BYTES
@@ -211,7 +219,7 @@ class LedgerPlanner:
             planned.messages.append(read)
 
     def _is_duplicate(self, step: LedgerStep, read: TriggerItem) -> bool:
-        """Either way it is unacknowledged from here on."""
+        """Return whether the message is a duplicate. In both cases, add its key to `unacked`."""
         ledger, key, is_known = self.ledger, self._key_of(read), False
         if read.id is None and not ledger.has_equals and self._detect_equal_messages(read, key):
             step.finds_equals = True

@@ -1,4 +1,4 @@
-"""What the API says of triggers."""
+"""The OpenAPI response schemas of message triggers."""
 
 from __future__ import annotations
 

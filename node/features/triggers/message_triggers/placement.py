@@ -1,4 +1,4 @@
-"""Which node does which duty. Pure."""
+"""Chooses the node for each assignment. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -13,8 +13,12 @@ def place_assignments(
     before: Mapping[AssignmentKey, str],
     failed: Mapping[AssignmentKey, Sequence[str]],
 ) -> dict[AssignmentKey, str]:
-    """A duty stays where it is, unless that node does not fit any more, has `failed` at it, or reads two more than
-    another. Then nobody has it until the next call: so its holder can acknowledge what it has started."""
+    """Return the node for each assignment.
+
+    An assignment stays on its node unless that node is no longer eligible, has `failed` at it, or reads at least two
+    more partitions than another. An assignment that moves has no node until the next call, so that its previous holder
+    can acknowledge the messages that it has started.
+    """
 
     def nodes_for(assignment: AssignmentKey) -> Sequence[str]:
         avoided = failed.get(assignment)

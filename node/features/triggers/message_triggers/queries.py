@@ -1,4 +1,4 @@
-"""What holders ask the leader, and what people ask it about triggers."""
+"""The leader queries and mutations for message triggers, sent by consuming nodes and by the API."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _METHOD: Final = "engine.triggers"
 
 
 class ConsumerConfig(Struct, frozen=True, array_like=True):
-    """A schedule as its holders need it."""
+    """The parts of a schedule that a consuming node needs."""
 
     trigger: MessageTrigger
     definition: Plain
@@ -52,7 +52,7 @@ class ConsumerConfig(Struct, frozen=True, array_like=True):
 
 
 class GetConsumerConfig(Query[ConsumerConfig], frozen=True, tag=1):
-    """Raises Conflict when it has another stamp by now."""
+    """Returns a trigger's configuration. Raises `Conflict` if its stamp has changed."""
 
     method = _METHOD
     asked_by = "any node"
@@ -69,8 +69,11 @@ class GetConsumerConfig(Query[ConsumerConfig], frozen=True, tag=1):
 
 
 class ReadSessionProgress(Struct, frozen=True, array_like=True):
-    """The `steps` that count. There is `room` for so many starts, and `why` not for more; `is_short`: it is worth
-    asking again before the next ones."""
+    """The progress of a read session, and the capacity for more starts.
+
+    `steps` is the number of committed steps. `room` is the number of executions that can start, and `why` explains that
+    limit. `is_short` means that capacity is low, so the holder should check again before its next starts.
+    """
 
     steps: int
     room: int
@@ -80,7 +83,7 @@ class ReadSessionProgress(Struct, frozen=True, array_like=True):
 
 
 class GetReadSessionProgress(Query[ReadSessionProgress | None], frozen=True, tag=2):
-    """Of a reading; None: there is another."""
+    """Returns the progress of a read session, or None if the session has been superseded."""
 
     method = _METHOD
     asked_by = "any node"
@@ -117,7 +120,7 @@ class GetReadSessionProgress(Query[ReadSessionProgress | None], frozen=True, tag
 
 
 class OpenReadSession(Mutation[tuple[PartitionLedger, str]], frozen=True, tag=350):
-    """Raises Conflict for a node that is not to hold it."""
+    """Opens a read session. Raises `Conflict` if the partition is not assigned to the node."""
 
     asked_by = "any node"
     is_remembered = False
@@ -138,7 +141,7 @@ class OpenReadSession(Mutation[tuple[PartitionLedger, str]], frozen=True, tag=35
 
 
 class AdvanceLedger(Mutation[None], frozen=True, tag=351):
-    """Raises Conflict."""
+    """Commits a ledger step that starts nothing. Raises `Conflict` if it is not the next step."""
 
     asked_by = "any node"
     is_remembered = False
@@ -153,7 +156,7 @@ class AdvanceLedger(Mutation[None], frozen=True, tag=351):
 
 
 class ReleaseMessages(Mutation[None], frozen=True, tag=352):
-    """See the command. Raises Conflict."""
+    """Records acknowledgements in the ledger. Raises `Conflict` if the session has been superseded."""
 
     asked_by = "any node"
     is_remembered = False
@@ -168,7 +171,7 @@ class ReleaseMessages(Mutation[None], frozen=True, tag=352):
 
 
 class UpdatePartitions(Mutation[None], frozen=True, tag=353):
-    """Raises Conflict, TooLarge, Overloaded."""
+    """Stores the current partitions of a trigger. Raises `Conflict`, `TooLarge` or `Overloaded`."""
 
     asked_by = "any node"
     tenant: str
@@ -182,7 +185,7 @@ class UpdatePartitions(Mutation[None], frozen=True, tag=353):
 
 
 class SeekTrigger(Mutation[ScheduleView], frozen=True, tag=354):
-    """Raises NotFound, Conflict."""
+    """Moves a trigger to another position. Raises `NotFound` or `Conflict`."""
 
     asked_by = "any node"
     tenant: str
@@ -201,8 +204,11 @@ class SeekTrigger(Mutation[ScheduleView], frozen=True, tag=354):
         return schedule_view(leader, (self.tenant, self.name), 0)
 
     async def _check_position(self, leader: Coordinator, definition: bytes) -> None:
-        """Only the package knows a misspelt place, and the positions that it replaces cannot be had again. What else
-        is wrong the command says."""
+        """Check with a dry run that the trigger accepts the new position.
+
+        Only the package can detect a mistyped position, and overwritten positions cannot be recovered. The command
+        reports all other errors.
+        """
         key, rows = (self.tenant, self.name), PARTITIONS.of(leader.state)
         trigger = TRIGGERS.of(leader.state).get(key)
         if trigger is None or not trigger.has_positions or trigger.moved_by == self.once:
@@ -223,7 +229,7 @@ class SeekTrigger(Mutation[ScheduleView], frozen=True, tag=354):
 
 
 class PeekResult(Struct, frozen=True, array_like=True):
-    """As a node has read them. `is_marked`: their workflow is, so they are not for whoever asks."""
+    """The messages of a dry run. If `is_marked`, the workflow has classified data and they must not be shown."""
 
     node: str
     now: float
@@ -232,8 +238,10 @@ class PeekResult(Struct, frozen=True, array_like=True):
 
 
 class PeekMessages(Query[PeekResult], frozen=True, tag=3):
-    """Those that a schedule of this name would get next with this definition, or from `at` on. Raises NotFound,
-    RequestInvalid, Conflict."""
+    """Returns the messages that a schedule would get next with this definition, or from `at` on.
+
+    Raises `NotFound`, `RequestInvalid` or `Conflict`.
+    """
 
     method = _METHOD
     asked_by = "any node"
@@ -267,7 +275,10 @@ class PeekMessages(Query[PeekResult], frozen=True, tag=3):
 
 
 class ValidateTriggerInputs(Query[str], frozen=True, tag=4):
-    """Why a workflow would refuse these, which are not kept; "": it takes them. Raises NotFound."""
+    """Returns why a workflow would reject the inputs, or "" if they are valid.
+
+    The inputs are not stored. Raises `NotFound`.
+    """
 
     method = _METHOD
     asked_by = "any node"
@@ -285,7 +296,7 @@ class ValidateTriggerInputs(Query[str], frozen=True, tag=4):
 
 
 class GetRejectedMessage(Query[BigValue], frozen=True, tag=5):
-    """The inputs of the execution that a refused message has become. Raises NotFound, Conflict."""
+    """Returns the inputs of the failed execution that holds a rejected message. Raises `NotFound` or `Conflict`."""
 
     method = _METHOD
     asked_by = "any node"
@@ -307,7 +318,10 @@ class GetRejectedMessage(Query[BigValue], frozen=True, tag=5):
 async def _peek_on_node(
     leader: Coordinator, name: str, trigger: MessageTrigger, peek: PeekRequest
 ) -> tuple[str, list[PeekedMessage]]:
-    """With the node that has read them, a holder if there is one. Raises Conflict, Overloaded."""
+    """Run a dry run on an eligible node, preferably a holder, and return that node and the messages.
+
+    Raises `Conflict` or `Overloaded`.
+    """
     requirements, registry = consumer_requirements(peek.tenant, trigger), registry_of(leader)
     nodes = eligible_nodes(leader, requirements)
     if not nodes or registry.calls is None:
@@ -316,6 +330,6 @@ async def _peek_on_node(
     node = next((each for each in holders if each in nodes), nodes[0])
     try:
         response = await registry.calls.call(node, PEEK_METHOD, encode(peek), timeout_s=PEEK_TIMEOUT_S + 2.0)
-    except (OutcomeUnknown, Unavailable) as error:  # or the asker would look for another leader
+    except (OutcomeUnknown, Unavailable) as error:  # These would make the caller look for another leader.
         raise Conflict(f"{node} has not read it: {error.message}") from None
     return node, msgspec.msgpack.decode(response, type=list[PeekedMessage])

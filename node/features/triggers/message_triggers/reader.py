@@ -1,4 +1,4 @@
-"""One partition on the node that holds it: take what has come, start it, and only then acknowledge it."""
+"""Consumes one partition: reads messages, starts their executions, and only then acknowledges them."""
 
 from __future__ import annotations
 
@@ -36,26 +36,25 @@ from node.worker.hosts.interfaces import HostFailed, TriggerEventStream, Trigger
 from thaiyyal.contract.triggers import TriggerContext, position_bytes_max
 
 SWEEP_S: Final = 300.0
-"""Of reading, between two sweeps of the ledger: a broker takes up to three minutes to miss a holder that stands
-still."""
-_IDLE_S: Final = 35.0  # longer than it takes a connection to fail
+"""The reading time between two sweeps of the ledger. A broker needs up to three minutes to notice a stall."""
+_IDLE_S: Final = 35.0  # Longer than a broken connection takes to fail.
 _QUIET_S: Final = 3.0
-"""A reading that has neither said anything nor failed for so long is taken to be well, unless the one before failed."""
+"""The time after which a silent session counts as healthy, unless the previous session failed."""
 _RELEASE_S: Final = 0.01
-"""Acknowledgements wait so long for a step that can tell of them."""
+"""The time that a release waits for a step to carry it, before it is sent separately."""
 _BACKOFF_S, _BACKOFF_S_MAX = 0.02, 1.0
 _RELEASE_RETRY_S: Final = 0.2
 
 
 class PartitionReader(AssignmentTask):
-    """Reads one partition. Each new reading replaces `_planner`, `_sending` and `_released`."""
+    """Reads one partition. Each new read session replaces `_planner`, `_committer` and `_released`."""
 
     _key: PartitionKey
     _planner: LedgerPlanner
     _committer: LedgerCommitter
-    _released = 0  # as the log has it
+    _released = 0  # The count that is committed to the log.
     _unswept_s = 0.0
-    _leftover_keys = b""  # of the ledger, when the last reading ended
+    _leftover_keys = b""  # The ledger's `left` at the end of the last session.
     _has_read = False
     _backlog_risk = ""
 
@@ -122,7 +121,7 @@ class PartitionReader(AssignmentTask):
         """Read until the reader stops, the trigger's function ends, or flow control needs a new connection."""
         ledger = self._planner.ledger
         reads: list[TriggerItem] = []
-        batch_deadline = 0.0  # of the batch that is not full
+        batch_deadline = 0.0  # The time at which a partial batch is flushed.
         while not self._is_stopping:
             started_at, wait_s = self._loop.time(), _QUIET_S if self._state == "starting" else _IDLE_S
             if reads:
@@ -150,13 +149,12 @@ class PartitionReader(AssignmentTask):
             del reads[:count]
             if not count or taken is None:
                 await self._release()
-            # Time in which it was held back, or stood still, has brought no redelivery any nearer.
-            # On demand, a message that has started can come again behind all other redeliveries.
+            # Time spent blocked or stalled does not count, because no redelivery could arrive in it. In on-demand mode,
+            # a started message can be redelivered after all other redeliveries.
             if not (self._flow.is_on_demand and last and last.redelivered):
                 self._unswept_s += min(self._loop.time() - started_at, min(now - started_at, wait_s) + 1.0)
-            if (
-                self._unswept_s >= SWEEP_S + subscription.batch_within_s
-            ):  # one is looked up when its batch ends
+            # A message's key is looked up only when its batch ends.
+            if self._unswept_s >= SWEEP_S + subscription.batch_within_s:
                 await self._sweep(reading)
             if taken == []:
                 return
@@ -166,7 +164,10 @@ class PartitionReader(AssignmentTask):
                     return
 
     async def _wait_for_capacity(self, *, tests_start: bool = False) -> int:
-        """Return the number of executions that can start, or 0 if the reader stops first. Raises Superseded."""
+        """Return the number of executions that can start, or 0 if the reader stops first.
+
+        Raises `ReadSessionSuperseded`.
+        """
         pause_s, was_held_back = 0.0, False
         while not self._is_stopping:
             if capacity := await self._committer.capacity(
@@ -200,7 +201,10 @@ class PartitionReader(AssignmentTask):
             await reading.acknowledge(rest)
 
     async def _commit(self, reading: TriggerEventStream, steps: list[PlannedLedgerStep]) -> bool:
-        """Commit all steps, or return False if the reader stops first. Raises Superseded, HostFailed."""
+        """Commit all steps, or return False if the reader stops first.
+
+        Raises `ReadSessionSuperseded` or `HostFailed`.
+        """
         pause_s = 0.0
         while steps and not self._is_stopping:
             count = await self._committer.send(steps)
@@ -243,7 +247,7 @@ class PartitionReader(AssignmentTask):
             return  # The ledger recognizes these messages when they are delivered again.
         if self._planner.releases_first:
             self._planner.acknowledged(steps)
-            while not await self._release():  # noqa: ASYNC110 - without a leader it is stopped
+            while not await self._release():  # noqa: ASYNC110 - ends when the lease expires
                 await asyncio.sleep(_RELEASE_RETRY_S)
             await reading.acknowledge(reads)
         else:
@@ -251,8 +255,11 @@ class PartitionReader(AssignmentTask):
             self._planner.acknowledged(steps)
 
     async def _release(self) -> bool:
-        """Whether the log has it. Until then the next holder may take an equal message for a repetition. Raises
-        Superseded."""
+        """Commit pending acknowledgements to the log, and return whether that succeeded.
+
+        Until they are committed, the next holder may mistake an equal message for a duplicate. Raises
+        `ReadSessionSuperseded`.
+        """
         ledger = self._planner.ledger
         if ledger.released > self._released:
             try:
@@ -268,7 +275,7 @@ class PartitionReader(AssignmentTask):
 
 
 def _count_ready(reads: list[TriggerItem], subscription: TriggerSubscription) -> int:
-    """How many of the first ones need not wait for more."""
+    """Return how many leading events can be processed without waiting for a batch to fill."""
     if subscription.batch <= 1:
         return len(reads)
     indexes = [at for at, read in enumerate(reads) if read.is_message]

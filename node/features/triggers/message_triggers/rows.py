@@ -1,4 +1,4 @@
-"""What is replicated of triggers."""
+"""The replicated tables of message triggers and their partitions."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from node.features.triggers.rows import SCHEDULE_PROGRESS, Key, PerScheduleRows
 from node.language.packages.descriptions import PackageDescription
 
 TRIGGERS_MAX: Final = 10_000
-"""Of a cluster."""
+"""The most message triggers in a cluster."""
 PARTITIONS_PER_TRIGGER_MAX: Final = 1024
-"""They are shown in one answer."""
+"""The most partitions of one trigger. They must all fit in one API response."""
 PARTITIONS_MAX: Final = 50_000
-"""Of a cluster: its leader looks at each when a node comes or goes."""
+"""The most partitions in a cluster. The leader scans all of them when a node joins or leaves."""
 RECENT_REJECTIONS_MAX: Final = 10
 
 PartitionKey = tuple[str, str, str]
@@ -31,7 +31,7 @@ _IN_DOUBT: Final = "the cluster has begun again from a copy, and messages since 
 
 
 class MessageTrigger(Struct, array_like=True, frozen=True, kw_only=True):
-    """Of a schedule that messages start. Belongs to the slice of its schedule."""
+    """The message trigger of a schedule. It belongs to the slice of its schedule."""
 
     type: str
     pin: str
@@ -39,16 +39,16 @@ class MessageTrigger(Struct, array_like=True, frozen=True, kw_only=True):
     has_partitions: bool
     queue: str
     labels: dict[str, str]
-    begin: str  # of the partitions that it has at first
-    known_as: str  # `TriggerContext.name`; it stays
-    stamp: int = 0  # grows whenever it has to be read anew
-    is_listed: bool = False  # it has got its first partitions
-    is_in_doubt: bool = False  # as if paused
-    moved_by: str = ""  # the last request to begin elsewhere, which counts once
+    begin: str  # The starting point of the initial partitions.
+    known_as: str  # The permanent client name (`TriggerContext.name`).
+    stamp: int = 0  # Increases whenever the readers must restart.
+    is_listed: bool = False  # Whether the initial partitions are known.
+    is_in_doubt: bool = False  # Set after a restore. It acts like a pause.
+    moved_by: str = ""  # The idempotency key of the last seek.
 
 
 class RejectedMessage(Struct, array_like=True, frozen=True):
-    """A message that has become a failed execution."""
+    """A rejected message, which is recorded as a failed execution."""
 
     at: float
     execution_id: str
@@ -56,30 +56,36 @@ class RejectedMessage(Struct, array_like=True, frozen=True):
 
 
 class TriggerPartition(Struct, array_like=True):
-    """Changed in place. Belongs to the slice of its own key (`slice_of`), as do the executions that it starts."""
+    """The state of one partition, mutated in place.
 
-    begin: str  # while it has no position
+    It belongs to the slice of its own key (`slice_of`), as do the executions that it starts.
+    """
+
+    begin: str  # The starting point, used while there is no position.
     ledger: PartitionLedger = field(default_factory=PartitionLedger)
-    holder: str = ""  # the node that has opened the reading
-    stamp: int = 0  # of the trigger, then
-    is_gone: bool = False  # its server does not name it now
-    messages: int = 0  # that were taken, refused ones too
+    holder: str = ""  # The node that opened the current read session.
+    stamp: int = 0  # The trigger's stamp when the session was opened.
+    is_gone: bool = False  # The server no longer lists the partition.
+    messages: int = 0  # The number of consumed messages, including rejected ones.
     refused: int = 0
     repeated: int = 0
     last_refused: tuple[RejectedMessage, ...] = ()
 
 
 def slice_of(key: PartitionKey) -> str:
-    """As ids of executions begin."""
+    """Return a partition's slice as the two hex digits that its execution IDs start with."""
     return f"{crc32('/'.join(key).encode()) & 0xFF:02x}"
 
 
 def _ignore_change() -> None:
-    """Only a leader listens."""
+    """Do nothing. Only a leader listens for changes."""
 
 
 class MessageTriggerRows(Rows[Key, MessageTrigger]):
-    """`tell` is called when there is something else to be read: it may note that, no more."""
+    """The rows of all message triggers.
+
+    `on_change` is called when the assignments may have to change. It runs inside `apply`, so it must only set a flag.
+    """
 
     __slots__ = ("on_change",)
 
@@ -98,20 +104,20 @@ class MessageTriggerRows(Rows[Key, MessageTrigger]):
     def dependents_of(
         self, package: PackageDescription, others: PackageCatalog
     ) -> Iterable[tuple[str, str, str]]:
-        """See Rows."""
+        """Return the schedules that are pinned to the package."""
         return [(key[0], "schedule", key[1]) for key, row in sorted(self.items()) if row.pin == package.pin]
 
     def reset_after_recovery(self) -> None:
-        """See Rows. Positions have gone back with everything else."""
+        """Flag all triggers as in doubt after a restore, because their positions were rolled back too."""
         for key, row in list(self.items()):
             self[key] = replace(row, is_in_doubt=True)
 
 
 class PartitionRows(PerScheduleRows[PartitionKey, TriggerPartition]):
-    """By name; a trigger without partitions has one, ""."""
+    """The partitions of each trigger, by name. An unpartitioned trigger has one, with an empty name."""
 
     def for_update(self, key: PartitionKey) -> TriggerPartition:
-        """A row that is there."""
+        """Return an existing row for mutation, and record it as changed."""
         self.changed[key] = None
         return self[key]
 
@@ -129,7 +135,7 @@ PARTITIONS: Final = Table(
 
 
 def paused_of(state: State, key: Key) -> PauseInfo | None:
-    """Of any schedule."""
+    """Return the pause of any kind of schedule, or None. A trigger that is in doubt counts as paused."""
     paused, trigger = SCHEDULE_PROGRESS.of(state)[key].paused, TRIGGERS.of(state).get(key)
     if paused is None and trigger is not None and trigger.is_in_doubt:
         return PauseInfo(state.now, "recovery", _IN_DOUBT)

@@ -1,4 +1,4 @@
-"""All that one node does for triggers, put together."""
+"""Wires up the message trigger components of one node."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node.features.triggers.message_triggers.wire import ASSIGN_METHOD, PEEK_MET
 
 
 class MessageTriggerService:
-    """Every node may hold; one that may lead has an office."""
+    """Runs the consumer manager on every node, and the assigner on nodes that can become the leader."""
 
     def __init__(self, node: NodeContext) -> None:
         self.consumer_manager = ConsumerManager(
@@ -35,12 +35,12 @@ class MessageTriggerService:
         node.calls.serve(PEEK_METHOD, MessagePeeker(node.hosts).peek)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run the components until cancelled."""
         async with asyncio.TaskGroup() as group:
             if self._assigner is not None:
                 group.create_task(self._assigner.run(), name="triggers.office")
             await self.consumer_manager.run()
 
     def stats(self) -> dict[str, Any]:
-        """See Part."""
+        """Return the combined metrics of the components."""
         return self.consumer_manager.stats() | (self._assigner.stats() if self._assigner is not None else {})

@@ -1,4 +1,4 @@
-"""Messages become the request that starts their execution."""
+"""Builds the requests that start executions for messages."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ from node.language.values import Value
 from node.values.classified_inputs import classes_in
 
 REJECTED_EVENT_INPUT: Final = "schedule_event"
-"""The input that has the message in the execution of a refused one."""
+"""The name of the input that holds a rejected message in its failed execution."""
 _REASON_CHARS_MAX: Final = 500
 
 
 class MessageStartBuilder:
-    """Of one schedule. What is the same for all of its messages is worked out once."""
+    """Builds the start requests of one schedule, and precomputes the parts that all messages share."""
 
     def __init__(self, key: Key, definition: ScheduleDefinition, inputs: bytes | None) -> None:
-        """`inputs`: those of the schedule, opened."""
+        """Create a builder. `inputs` are the schedule's decrypted inputs."""
         self._key = key
         self._definition = definition
         self._inputs = inputs
@@ -39,7 +39,7 @@ class MessageStartBuilder:
         self.set_time(0.0)
 
     def set_time(self, now: float) -> None:
-        """The next ones are started at this time."""
+        """Set the start time of the following requests."""
         (tenant, name), definition = self._key, self._definition
         body = definition.body
         deadline = now + definition.finish_within_s if definition.finish_within_s else 0.0
@@ -60,11 +60,11 @@ class MessageStartBuilder:
         )
 
     def event_of(self, values: list[Value]) -> Value:
-        """What `schedule.event` is."""
+        """Return the value of `schedule.event`: the list for a batch, and otherwise the single message."""
         return values if self._is_batch else values[0]
 
     def request(self, id: str, event: Value, claim: RunClaim) -> StartRequest:
-        """Raises RequestInvalid, which may quote the event."""
+        """Build the start request for an event. Raises `RequestInvalid`, whose message may quote the event."""
         schedule, key = {**self._variables, "event": event}, self._base_request.slot_of
         inputs = self._render_inputs(schedule)
         slot = evaluate_concurrency_key(key, inputs, schedule, self._key[0]) if key else None
@@ -73,8 +73,10 @@ class MessageStartBuilder:
     def rejection_request(
         self, id: str, event: Value, claim: RunClaim, why: str, classification: WorkflowClassification | None
     ) -> StartRequest:
-        """For a failed execution with the inputs as they came out, and the event, which has all classes that its
-        workflow `marks`."""
+        """Build the request that records a rejected event as a failed execution.
+
+        The execution holds the rendered inputs and the event. The event gets all data classes of the workflow.
+        """
         try:
             rendered = codec.decode(self._render_inputs({**self._variables, "event": event}))
             inputs = codec.encode({**rendered, REJECTED_EVENT_INPUT: event})
@@ -93,7 +95,7 @@ class MessageStartBuilder:
         )
 
     def _render_inputs(self, schedule: dict[str, Any]) -> bytes:
-        """Without `inputs` they are the fields of the message."""
+        """Render the inputs. If the schedule defines none, the fields of the message are the inputs."""
         try:
             if self._template is None:
                 event = schedule["event"]
@@ -106,12 +108,12 @@ class MessageStartBuilder:
 
 
 def without_inputs(refusal: StartRequest, event: Value) -> StartRequest:
-    """Where what was made of the event cannot even be kept: it is too big, or no subject."""
+    """Reduce a rejection request to the event, for inputs that are too large or have no valid data subject."""
     return replace(refusal, inputs=_event_only_inputs(event))
 
 
 def _event_only_inputs(event: Value) -> bytes:
     try:
         return codec.encode({REJECTED_EVENT_INPUT: event})
-    except codec.CodecError:  # nested as deep as a value can be
+    except codec.CodecError:  # The event is already at the maximum nesting depth.
         return codec.encode({})

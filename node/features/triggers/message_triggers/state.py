@@ -1,4 +1,4 @@
-"""The commands of triggers, and what those of schedules and starts do to them. Part of `apply`."""
+"""The commands of message triggers, and helpers for schedule and start commands. All run inside `apply`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _CHANGED: Final = "the schedule has changed meanwhile"
 
 
 def check_trigger(state: State, key: Key, trigger: MessageTrigger) -> None:
-    """Before `put_trigger`. Raises Refusal."""
+    """Raise `Refusal` if the trigger cannot be stored. Call this before `put_trigger`."""
     triggers = TRIGGERS.of(state)
     if trigger.pin not in state.packages:
         raise Refusal("not_found", f"the package {trigger.pin} has been removed")
@@ -39,7 +39,10 @@ def check_trigger(state: State, key: Key, trigger: MessageTrigger) -> None:
 
 
 def put_trigger(t: Transition, key: Key, trigger: MessageTrigger | None, *, forgets: bool = False) -> None:
-    """None: the schedule has none, or is gone. `forgets`: it reads something else than before."""
+    """Store a schedule's trigger, or delete it if `trigger` is None.
+
+    Set `forgets` if the trigger now reads from a different source.
+    """
     triggers, partitions = TRIGGERS.of(t.state), PARTITIONS.of(t.state)
     existing = triggers.get(key)
     if trigger is None or forgets:
@@ -70,14 +73,14 @@ def _with_new_stamp(t: Transition, trigger: MessageTrigger) -> MessageTrigger:
 
 
 def clear_in_doubt(state: State, key: Key) -> None:
-    """Somebody lets the schedule go on."""
+    """Clear a trigger's in-doubt flag when a user resumes its schedule."""
     trigger = TRIGGERS.of(state).get(key)
     if trigger is not None and trigger.is_in_doubt:
         TRIGGERS.of(state)[key] = replace(trigger, is_in_doubt=False)
 
 
 def is_next_step(state: State, key: Key, step: LedgerStep) -> bool:
-    """Is it the next one of its partition's holder, who reads what the schedule says now?"""
+    """Return whether the step is the partition's next one, and its holder uses the current definition."""
     row = PARTITIONS.of(state).get((*key, step.partition))
     if row is None or not row.ledger.is_next(step):
         return False
@@ -86,7 +89,7 @@ def is_next_step(state: State, key: Key, step: LedgerStep) -> bool:
 
 
 def apply_ledger_step(t: Transition, key: Key, step: LedgerStep, start: Start | None = None) -> None:
-    """The next step counts, with this start."""
+    """Apply a partition's next step and update its counters. `start` is the start that carries the step, if any."""
     row = PARTITIONS.of(t.state).for_update((*key, step.partition))
     row.ledger.advance(step)
     row.messages += step.messages
@@ -99,7 +102,7 @@ def apply_ledger_step(t: Transition, key: Key, step: LedgerStep, start: Start | 
 
 
 class OpenReadSessionCommand(InternalCommand, frozen=True, tag=350):
-    """A node holds a partition from here on, and nobody else."""
+    """Opens a read session, which makes the node the only holder of the partition."""
 
     feature_level: ClassVar[int] = PACKAGES_LEVEL
     tenant: str
@@ -109,18 +112,18 @@ class OpenReadSessionCommand(InternalCommand, frozen=True, tag=350):
     node: str
 
     def apply(self, t: Transition) -> tuple[PartitionLedger, str]:
-        """(how far it is, where it begins without a position)"""
+        """Return a copy of the ledger, and the starting point to use if it has no position."""
         key, partitions = (self.tenant, self.name, self.partition), PARTITIONS.of(t.state)
         if key not in partitions or TRIGGERS.of(t.state)[key[:2]].stamp != self.stamp:
             raise Refusal("conflict", _CHANGED)
         row = partitions.for_update(key)
         row.holder, row.stamp = self.node, self.stamp
-        row.ledger.open(max(log_number_at(t.now), self.stamp))  # behind those of a row that was forgotten
+        row.ledger.open(max(log_number_at(t.now), self.stamp))  # Higher than any session of a deleted row.
         return row.ledger.copy(), row.begin
 
 
 class AdvanceLedgerCommand(InternalCommand, frozen=True, tag=351):
-    """One that starts nothing; the others come with `Start`."""
+    """Applies a step that starts no execution. Other steps are part of a `Start` command."""
 
     feature_level: ClassVar[int] = PACKAGES_LEVEL
     tenant: str
@@ -134,7 +137,10 @@ class AdvanceLedgerCommand(InternalCommand, frozen=True, tag=351):
 
 
 class ReleaseMessagesCommand(InternalCommand, frozen=True, tag=352):
-    """See `Ledger.release`; when no step follows that could say it. Refused when a later reading has their keys."""
+    """Records acknowledgements when no later step carries them. See `PartitionLedger.release`.
+
+    It is rejected if a newer session has taken over their keys.
+    """
 
     feature_level: ClassVar[int] = PACKAGES_LEVEL
     tenant: str
@@ -153,8 +159,11 @@ class ReleaseMessagesCommand(InternalCommand, frozen=True, tag=352):
 
 
 class UpdatePartitionsCommand(InternalCommand, frozen=True, tag=353):
-    """Those that its server has now. All of a later one is new; one that is gone keeps its position while there is
-    room."""
+    """Stores the partitions that a trigger's server currently has.
+
+    A partition that appears later is read from its earliest message. One that disappears retains its position as long
+    as the partition limit allows.
+    """
 
     feature_level: ClassVar[int] = PACKAGES_LEVEL
     tenant: str
@@ -186,7 +195,7 @@ class UpdatePartitionsCommand(InternalCommand, frozen=True, tag=353):
 
 
 class SeekTriggerCommand(Command, frozen=True, tag=354):
-    """Go on behind a `position`, or without one `at` a beginning. `partition` None: all of them."""
+    """Continues after `position`, or else from the starting point `at`. If `partition` is None, all are moved."""
 
     feature_level: ClassVar[int] = PACKAGES_LEVEL
     tenant: str

@@ -1,4 +1,4 @@
-"""What the `when` of a schedule says of a trigger, beside the fields that only its package knows. Pure."""
+"""Parses the options in `when` that all message triggers share. A package defines its trigger's own fields."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from node.features.triggers.recurrence.errors import WhenInvalid
 from node.language.durations import DurationInvalid, parse_duration_or_days
 
 PREFETCH_MAX: Final = 1000
-"""Messages of a partition that are read and not acknowledged, and so of a `batch`."""
+"""The most unacknowledged messages per partition, and therefore also the largest `batch`."""
 FIELDS_BYTES_MAX: Final = 16 * 1024
-"""Of a trigger's fields, as JSON: they are in memory on every voter."""
+"""The size limit of a trigger's fields as JSON. Every voter holds them in memory."""
 BATCH_WITHIN_S_MAX: Final = 600.0
-"""Brokers take back what is not acknowledged for much longer."""
+"""The longest wait for a batch to fill. Brokers reclaim messages that stay unacknowledged much longer."""
 _LABELS_MAX, _TEXT_CHARS_MAX = 32, 200
 _COMMON_OPTIONS: Final = (
     "begin",
@@ -33,7 +33,10 @@ _COMMON_OPTIONS: Final = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TriggerSubscription:
-    """`batch` 0: each message by itself, in no array. `version` "": the newest."""
+    """The parsed `when` of a message trigger.
+
+    If `batch` is 0, each message is passed alone, not in an array. An empty `version` means the newest.
+    """
 
     type: str
     fields: Mapping[str, Any]
@@ -41,18 +44,18 @@ class TriggerSubscription:
     batch: int
     batch_within_s: float
     prefetch: int
-    equal_messages: bool | None  # None: that is to be seen
+    equal_messages: bool | None  # None: detect it from the messages.
     queue: str
     labels: dict[str, str]
     version: str
 
     @property
     def connection(self) -> str:
-        """Its name; "" without one."""
+        """The name of the connection, or "" if there is none."""
         return str(self.fields.get("connection") or "")
 
     def differences(self, other: TriggerSubscription) -> list[str]:
-        """Fields by which the two may read different things. Numbers and switches say how, not what."""
+        """Return the differing fields that may select a different source. Numbers and booleans count as tuning."""
         pairs = {
             name: (self.fields.get(name), other.fields.get(name)) for name in {*self.fields, *other.fields}
         }
@@ -64,7 +67,7 @@ class TriggerSubscription:
 
 
 def parse_subscription(when: Mapping[str, Any], name: str) -> TriggerSubscription:
-    """`name`: that of the trigger, among its keys. Raises WhenInvalid."""
+    """Parse `when`, in which the key `name` is the trigger type. Raises `WhenInvalid`."""
     for other in when:
         if other != name and other not in _COMMON_OPTIONS:
             text = f"beside a trigger there are {', '.join(_COMMON_OPTIONS)}; its own fields go into `{name}`"

@@ -1,4 +1,4 @@
-"""At the leader: what a schedule says of a trigger, against the packages and connections that there are."""
+"""Validates a schedule's message trigger on the leader, against the installed packages and connections."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ PositionPolicy = Literal["", "keep", "forget"]
 
 
 def build_trigger(leader: Coordinator, tenant: str, subscription: TriggerSubscription) -> MessageTrigger:
-    """As a new one. Raises RequestInvalid, Conflict."""
+    """Validate a subscription and return a new trigger row for it. Raises `RequestInvalid` or `Conflict`."""
     leader.check_level(PACKAGES_LEVEL)
     package = _find_package(leader.state.packages.catalog, subscription)
     described, path = package.triggers[subscription.type], f"when.{subscription.type}"
@@ -48,7 +48,7 @@ def build_trigger(leader: Coordinator, tenant: str, subscription: TriggerSubscri
         queue=subscription.queue,
         labels=subscription.labels,
         begin=subscription.begin,
-        known_as=f"thaiyyal{token_hex(8)}"[:23],  # what every MQTT broker takes as a client id
+        known_as=f"thaiyyal{token_hex(8)}"[:23],  # Every MQTT broker accepts this as a client ID.
     )
 
 
@@ -75,8 +75,11 @@ def _invalid(*problems: Problem) -> RequestInvalid:
 def should_reset_positions(
     state: State, key: Key, trigger: MessageTrigger, subscription: TriggerSubscription, policy: PositionPolicy
 ) -> bool:
-    """Does the schedule begin anew when it is changed to this? Raises Conflict where only a person can tell: an offset
-    in one topic means nothing in another, and to forget it passes messages over."""
+    """Return whether changing the schedule to this trigger discards its stored positions.
+
+    Raises `Conflict` if the user must decide: an offset in one topic is meaningless in another, but discarding it skips
+    messages.
+    """
     known = TRIGGERS.of(state).get(key)
     if known is None:
         return False
@@ -87,7 +90,7 @@ def should_reset_positions(
     changed = subscription.differences(before)
     if not trigger.has_positions:
         return False
-    if not changed:  # a number may name what is read, too
+    if not changed:  # A numeric field can also identify the source.
         return policy == "forget" and subscription.fields != before.fields
     rows = PARTITIONS.of(state)
     if policy or all(rows[(*key, name)].ledger.position is None for name in rows.keys_for(key)):
@@ -101,7 +104,7 @@ def should_reset_positions(
 def retains_positions(
     state: State, key: Key, trigger: MessageTrigger, subscription: TriggerSubscription
 ) -> bool:
-    """Would the schedule keep its positions, without a person's word?"""
+    """Return whether the change would retain the stored positions without an explicit `positions` option."""
     try:
         return not should_reset_positions(state, key, trigger, subscription, "")
     except Conflict:

@@ -1,4 +1,4 @@
-"""A trigger as people are shown it. The leader makes this."""
+"""The status views of message triggers that the leader builds for the API."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _WORST_FIRST: Final = get_args(TriggerStatus)
 
 
 class PartitionView(Struct, frozen=True, array_like=True):
-    """One that its server has."""
+    """The status of a partition that currently exists on the server."""
 
     name: str
     node: str | None
@@ -47,7 +47,7 @@ class PartitionView(Struct, frozen=True, array_like=True):
 
 
 class TriggerView(Struct, frozen=True, array_like=True, kw_only=True):
-    """Its fields are those of the API."""
+    """The status of a message trigger. The field names are the API's JSON keys."""
 
     type: str
     package: str
@@ -66,7 +66,10 @@ class TriggerView(Struct, frozen=True, array_like=True, kw_only=True):
 
 
 def trigger_view(leader: Coordinator, key: Key, *, is_detailed: bool) -> TriggerView | None:
-    """None: the schedule has none. Only a whole one has lists."""
+    """Return the view of a schedule's message trigger, or None if it has none.
+
+    Only a detailed view lists partitions and rejected messages.
+    """
     state, registry = leader.state, registry_of(leader)
     trigger = TRIGGERS.of(state).get(key)
     if trigger is None:

@@ -1,4 +1,7 @@
-"""What the leader and the nodes that read say to each other. Arrays: new fields go to the end, with defaults."""
+"""The messages between the leader and the nodes that consume from triggers.
+
+They are encoded as arrays, so new fields must be added at the end, with defaults.
+"""
 
 from __future__ import annotations
 
@@ -11,19 +14,22 @@ from node.values.fields import Plain
 ASSIGN_METHOD: Final = "triggers.hold"
 PEEK_METHOD: Final = "triggers.peek"
 PEEK_TIMEOUT_S: Final = 11.0
-"""For all of a dry run: a node waits 15 s for its leader."""
+"""The timeout of a whole dry run. It must be below the 15 s that a node waits for the leader."""
 
 WARNINGS_MAX: Final = 5
 """The number of different warnings that a trigger's status shows."""
 
 AssignmentKey = tuple[str, str, str | None]
-"""(tenant, schedule, partition to be read); None: to list the partitions."""
+"""(tenant, schedule, partition to read). If the partition is None, the assignment is to list the partitions."""
 TriggerStatus = Literal["failing", "no_node", "held_back", "starting", "reading", "paused"]
-"""A trigger stands as the first of these that one of its duties does."""
+"""The possible statuses, worst first. A trigger has the worst status among its assignments."""
 
 
 class AssignmentRequest(Struct, frozen=True, array_like=True):
-    """All that a node is to do, each with the stamp of its trigger; None: as in the last one of this `version`."""
+    """All assignments of a node, each with its trigger's stamp.
+
+    `duties` is None if nothing has changed since the last request with this `version`.
+    """
 
     term: int
     version: int
@@ -32,7 +38,7 @@ class AssignmentRequest(Struct, frozen=True, array_like=True):
 
 
 class AssignmentFailure(Struct, frozen=True, array_like=True):
-    """Why a duty was broken off."""
+    """The error that interrupted an assignment."""
 
     at: float
     code: str
@@ -41,27 +47,30 @@ class AssignmentFailure(Struct, frozen=True, array_like=True):
 
 
 class AssignmentReport(Struct, frozen=True, array_like=True):
-    """How a duty stands."""
+    """The status of an assignment."""
 
     state: TriggerStatus = "starting"
     why: str = ""
     rate_per_s: float = 0.0
     behind: int | None = None
-    failure: AssignmentFailure | None = None  # the last one
-    failures: int = 0  # in a row
+    failure: AssignmentFailure | None = None  # The most recent failure.
+    failures: int = 0  # The number of consecutive failures.
     warnings: tuple[str, ...] = ()  # The newest warning comes first.
 
 
 class AssignmentResponse(Struct, frozen=True, array_like=True):
-    """The answer to `Hold`: the version that the node has, and the reports that have changed."""
+    """The response to `AssignmentRequest`: the node's version, and the reports that have changed."""
 
     version: int
     reports: list[tuple[AssignmentKey, AssignmentReport]]
 
 
 class PeekRequest(Struct, frozen=True, array_like=True):
-    """Read `count` messages, and acknowledge none. `places`: (position, beginning) of partitions; others `begin`.
-    With `count` 0 it is only tried whether the trigger takes these places."""
+    """A request to read `count` messages without acknowledging them.
+
+    `places` maps partitions to (position, starting point); other partitions start at `begin`. If `count` is 0, the node
+    only checks that the trigger accepts `places`.
+    """
 
     tenant: str
     definition: Plain
@@ -73,7 +82,7 @@ class PeekRequest(Struct, frozen=True, array_like=True):
 
 
 class PeekedMessage(Struct, frozen=True, array_like=True):
-    """A message, encoded; b"": it is too big to be shown, or has a `problem`."""
+    """A message from a dry run. `value` is encoded, and is empty if it is too large or has a `problem`."""
 
     partition: str
     position: str | None

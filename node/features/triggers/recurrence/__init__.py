@@ -1,9 +1,10 @@
-"""Which times a schedule is due: rules, clock changes, calendars. Pure: no clock is read here, and nothing is kept.
+"""Computes scheduled times from rules, time zones and calendars. It reads no clock and stores nothing.
 
-Read `rules.py` first: a rule, made of the `when` of a schedule, gives its next due time after a `Mark` (`marks.py`).
-`due.py` adds a calendar (`calendar.py`) and the spread. Below: `clocks.py` (what the clocks of a zone skip and repeat),
-`cron.py` with `fields.py` and `foreign.py` (expressions, and those of other tools), `typed.py` (text as people type
-it).
+Read `rules.py` first: a rule is parsed from a schedule's `when`, and gives the next time after a `Watermark`
+(`watermarks.py`). `scheduled_times.py` applies a calendar (`calendar.py`) and the spread.
+
+`clock_changes.py` handles skipped and repeated local times. `cron.py`, `cron_fields.py` and `cron_dialects.py` parse
+cron expressions, and `intervals.py` parses `every`. `user_input.py` normalizes typed and pasted text.
 """
 
 from node.features.triggers.recurrence.calendar import BusinessCalendar, parse_calendar

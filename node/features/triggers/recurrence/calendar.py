@@ -1,4 +1,4 @@
-"""Calendars: when an office, a shop or a production is closed, on the clocks of whichever zone a schedule has."""
+"""Business calendars: the times when an office, shop or factory is closed, in each schedule's time zone."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _LAST_MINUTE: Final = time(23, 59)
 
 
 class CalendarClosure(NamedTuple):
-    """Closed at `start <= local < end`."""
+    """A closed period: `start <= local < end`."""
 
     start: datetime
     end: datetime
@@ -32,35 +32,38 @@ class CalendarClosure(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class BusinessCalendar:
-    """All times are local ones, to the minute."""
+    """The open weekdays and closed periods of a calendar. All times are local, with a precision of one minute."""
 
-    weekdays: frozenset[int]  # that are open, Monday is 0; at least one
-    closed: tuple[CalendarClosure, ...]  # in order of start and end
-    starts: tuple[datetime, ...]  # theirs
+    weekdays: frozenset[int]  # The open weekdays (Monday is 0). There is at least one.
+    closed: tuple[CalendarClosure, ...]  # Sorted by both start and end.
+    starts: tuple[datetime, ...]  # The start of each closure.
     until: date | None  # the last day for which closed days are known
-    after: list[datetime]  # the first open time behind each of `closed`: there may be ten thousand in a row
-    before: list[datetime]  # the last open one before it
+    # The first open time after each closure. Precomputed, because ten thousand can be adjacent.
+    after: list[datetime]
+    before: list[datetime]  # The last open time before each closure.
 
     def why_closed(self, local: datetime) -> str:
-        """Empty: it is open."""
+        """Return why the calendar is closed at this time, or "" if it is open."""
         if (index := self._closure_index(local)) is not None:
             return self.closed[index].why
         return "" if local.weekday() in self.weekdays else f"closed on {_weekday_name(local)}s"
 
     def next_open(self, local: datetime) -> datetime:
-        """For a time in a partial closure the first open minute after it; for one on a day that is wholly closed the
-        same clock time of the next day that is not, or the first open minute after that.
+        """Return the later time to which a run at a closed time is moved.
+
+        On a partly closed day, that is the next open minute. On a fully closed day, it is the same time on the next day
+        that is not fully closed, or the first open minute after that.
         """
         day = self.first_open(datetime.combine(local, time.min)).date()
         return self.first_open(max(local, datetime.combine(day, local.time())))
 
     def previous_open(self, local: datetime) -> datetime:
-        """As `next_open`, the other way: the last open minute before."""
+        """Return the earlier time to which a run at a closed time is moved. This mirrors `next_open`."""
         day = self.last_open(datetime.combine(local, _LAST_MINUTE)).date()
         return self.last_open(min(local, datetime.combine(day, local.time())))
 
     def first_open(self, local: datetime) -> datetime:
-        """This time if it is open, else the first open minute after it."""
+        """Return this time if it is open, or else the first open minute after it."""
         while True:
             if (index := self._closure_index(local)) is not None:
                 local = self.after[index]
@@ -70,7 +73,7 @@ class BusinessCalendar:
                 return local
 
     def last_open(self, local: datetime) -> datetime:
-        """This time if it is open, else the last open minute before it."""
+        """Return this time if it is open, or else the last open minute before it."""
         while True:
             if (index := self._closure_index(local)) is not None:
                 local = self.before[index]
@@ -80,13 +83,13 @@ class BusinessCalendar:
                 return local
 
     def _closure_index(self, local: datetime) -> int | None:
-        """The place of the closure in `closed`."""
+        """Return the index in `closed` of the closure that contains this time, or None."""
         index = bisect_right(self.starts, local) - 1
         return index if index >= 0 and local < self.closed[index].end else None
 
 
 def parse_calendar(data: Any) -> BusinessCalendar:
-    """Of the JSON of a calendar. Raises WhenInvalid, whose path is as in the body: "closed[3].to"."""
+    """Parse the JSON of a calendar. Raises `WhenInvalid` with a path in the body, such as `closed[3].to`."""
     _check_keys(data, "", ("open", "closed", "until"))
     closed = data.get("closed", ())
     if not isinstance(closed, list | tuple):
@@ -105,7 +108,7 @@ def parse_calendar(data: Any) -> BusinessCalendar:
         [each.end for each in in_order],
         [each.start - _MINUTE for each in in_order],
     )
-    for index in range(len(in_order)):  # each by those that were found before it
+    for index in range(len(in_order)):  # Each result reuses the previous ones.
         calendar.before[index] = calendar.last_open(calendar.before[index])
         calendar.after[-1 - index] = calendar.first_open(calendar.after[-1 - index])
     return calendar
@@ -143,14 +146,14 @@ def _parse_closure(entry: Any, path: str) -> CalendarClosure:
         _parse_local_time(entry["to"], f"{path}.to"),
     )
     if len(str(entry["to"]).strip()) <= len("2027-01-01") or (end.hour, end.minute) == (23, 59):
-        end = datetime.combine(end, time.min) + _DAY  # a day as the last one is closed as well, to its end
+        end = datetime.combine(end, time.min) + _DAY  # The last day is closed until its end.
     if end <= start:
         raise WhenInvalid(f"{path}.to", f"{end:%Y-%m-%d %H:%M} is not after {start:%Y-%m-%d %H:%M}")
     return CalendarClosure(start, end, why)
 
 
 def _sorted_closures(closed: list[CalendarClosure]) -> Iterator[CalendarClosure]:
-    """Without those that end no later than one before them: so the last that has begun is the last to end."""
+    """Yield the closures by start, without those contained in an earlier one. The ends are then sorted too."""
     covered = EPOCH
     for each in sorted(closed, key=attrgetter("start")):
         if each.end > covered:

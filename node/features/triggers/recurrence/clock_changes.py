@@ -1,6 +1,6 @@
-"""Clock changes: when the clocks of a zone show a time, which times they skip, and which they show twice.
+"""Converts between local and Unix time across clock changes, which skip or repeat local times.
 
-Local times are `datetime`s without a zone, moments are whole Unix seconds.
+Local times are naive `datetime`s. Unix times (`moment`) are whole seconds.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from zoneinfo import ZoneInfo
 
 from tzdata import IANA_VERSION
 
-TZDATA_VERSION: Final = IANA_VERSION  # such as "2026f"; a later version sorts behind it
+TZDATA_VERSION: Final = IANA_VERSION  # For example "2026f". Newer versions sort later.
 
 EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 (local time)
 _SECOND: Final = timedelta(seconds=1)
 
 
 class LocalTimeKind(Enum):
-    """How often the clocks show a local time."""
+    """The number of times that a local time occurs."""
 
     ONCE = 1
     SKIPPED = 0
@@ -30,23 +30,23 @@ class LocalTimeKind(Enum):
 
 
 class ResolvedLocalTime(NamedTuple):
-    """When the clocks show a local time. `since <= local < until` is what the change skips or repeats with it."""
+    """The Unix times of a local time. `since <= local < until` is the skipped or repeated range around it."""
 
     kind: LocalTimeKind
-    at: int  # the first time, or the first moment after the gap
-    again_at: int  # the second time; else as `at`
+    at: int  # The first occurrence, or the end of the gap.
+    again_at: int  # The second occurrence if there is one, or else `at`.
     since: datetime
     until: datetime
 
 
-@lru_cache(1024)  # a due time is looked at as the next one, and then as the last
+@lru_cache(1024)  # Each scheduled time is resolved twice: as the next one, and then as the previous one.
 def resolve_local_time(local: datetime, zone: ZoneInfo) -> ResolvedLocalTime:
     before = _offset(local.replace(tzinfo=zone, fold=0))
     after = _offset(local.replace(tzinfo=zone, fold=1))
     seconds = (local - EPOCH) // _SECOND
     if before == after:
         return ResolvedLocalTime(LocalTimeKind.ONCE, seconds - before, seconds - before, local, local)
-    # The clocks change between the two readings: at the first moment that has the new offset.
+    # The change lies between the two interpretations. Find the first second with the new offset.
     first, last = sorted((seconds - before, seconds - after))
     moments = range(first, last + 1)
     change = moments[bisect_left(moments, True, key=lambda moment: offset_at(moment, zone) == after)]
@@ -57,13 +57,13 @@ def resolve_local_time(local: datetime, zone: ZoneInfo) -> ResolvedLocalTime:
 
 
 def local_to_timestamp(local: datetime, zone: ZoneInfo, again: bool = False) -> int:
-    """When the clocks show this; where they skip it, the first moment after the gap."""
+    """Return the Unix time of a local time. A skipped time maps to the end of the gap."""
     found = resolve_local_time(local, zone)
     return found.again_at if again else found.at
 
 
 def local_time_at(moment: float, zone: ZoneInfo) -> tuple[datetime, bool]:
-    """What the clocks show at a moment, and whether for the second time."""
+    """Return the local time at a Unix time, and whether it is the second occurrence of that local time."""
     local = datetime.fromtimestamp(moment // 1, UTC).astimezone(zone)
     return local.replace(tzinfo=None, fold=0), bool(local.fold)
 
@@ -76,16 +76,17 @@ def next_occurrence(
     again: bool,
     both: bool,
 ) -> tuple[datetime, bool] | None:
-    """The next of a row of local times after `local`, and whether the clocks then show it for the second time.
+    """Return the next local time of a sequence after `local`, and whether it is a second occurrence.
 
-    `following` gives the next of the row after a local time. What is skipped is due at the first moment after the gap,
-    and all that is due at one moment is one. What is shown twice is due the first time, or `both` times.
+    `following` returns the sequence's next element after a local time. Skipped times are due at the end of the gap, and
+    times that are due at the same instant count as one. A repeated time is due at its first occurrence, or at each if
+    `both` is set.
     """
     resolved = resolve_local_time(local, zone)
     if resolved.kind is LocalTimeKind.TWICE:
         if not again and (found := _before(resolved.until, following(local))):
             return found, False
-        # Then the clocks go back, and show all of it once more.
+        # Then the clocks go back, and the whole range repeats.
         if both and (
             found := _before(resolved.until, following(local if again else resolved.since - _SECOND))
         ):
@@ -98,7 +99,7 @@ def next_occurrence(
 
 
 def clock_change_note(local: datetime, zone: ZoneInfo, *, again: bool = False, both: bool = False) -> str:
-    """What people wonder about at a due time whose own time this is; mostly empty."""
+    """Return a note for users if a clock change skips or repeats this local time, or else ""."""
     resolved = resolve_local_time(local, zone)
     if resolved.kind is LocalTimeKind.ONCE:
         return ""

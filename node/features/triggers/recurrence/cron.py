@@ -1,7 +1,7 @@
-"""Cron expressions: read as people paste them, and the times that they give on a calendar without clock changes.
+"""Parses cron expressions as users paste them, and computes their local times, ignoring clock changes.
 
-`cronsim` finds the times. It gets local time without a zone: with one it loses a run where clocks go back by half an
-hour.
+`cronsim` computes the times. It is given naive local times, because with a time zone it loses a run where clocks go
+back by half an hour.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from node.features.triggers.recurrence.intervals import parse_interval
 from node.features.triggers.recurrence.user_input import normalize_text
 
 PATH: Final = "when.cron"
-CHARS_MAX: Final = 500  # sixty minutes, one by one, have 170
+CHARS_MAX: Final = 500  # A list of all sixty minutes takes 170.
 
 MACROS: Final = {
     "@hourly": "0 * * * *",
@@ -35,15 +35,15 @@ MACROS: Final = {
 
 
 class CronExpression(NamedTuple):
-    """An expression that was read."""
+    """A parsed cron expression."""
 
     text: str  # its five fields as typed
-    fields: str  # as cronsim takes them
-    both: bool  # follows the time that passes: also due when clocks show a time for the second time
+    fields: str  # The fields in the form that `cronsim` accepts.
+    both: bool  # Whether a repeated local time is due at both occurrences, as for interval-like expressions.
 
 
 def parse_cron(raw: Any) -> CronExpression:
-    """Raises WhenInvalid."""
+    """Parse a cron expression. Raises `WhenInvalid`."""
     return _parse(raw if isinstance(raw, str) else normalize_text(raw, PATH, CHARS_MAX))
 
 
@@ -64,13 +64,13 @@ def _parse(raw: str) -> CronExpression:
 
 
 def next_time(fields: str, local: datetime) -> datetime | None:
-    """The next local time after this one. None: there is none for fifty years."""
+    """Return the next matching local time after `local`, or None if there is none within fifty years."""
     found: datetime | None = next(CronSim(fields, local), None)
     return found
 
 
 def _unwrap(text: str) -> str:
-    """The fields, where a text has them in a form of its own. Raises WhenInvalid."""
+    """Expand a macro such as `@daily`, or strip `cron(…)`. Raises `WhenInvalid` for unsupported forms."""
     if text.startswith("@") and (fields := MACROS.get(text.lower())):
         return fields
     if found := re.fullmatch(r"cron ?\((.*)\)", text, re.IGNORECASE):
@@ -89,7 +89,7 @@ def _unwrap(text: str) -> str:
 
 
 def _is_interval(text: str) -> bool:
-    """`day at 2` is none."""
+    """Return whether the text is a valid interval for `every`. For example, `day at 2` is not."""
     try:
         parse_interval(text)
     except WhenInvalid:

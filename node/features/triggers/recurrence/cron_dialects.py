@@ -1,8 +1,8 @@
-"""What people paste from other tools: which five fields to write instead, and what five fields cannot say.
+"""Recognizes the cron dialects of other tools, and suggests the five-field equivalent if there is one.
 
-- Quartz: seconds first, `?` for one of the two days, weekdays from Sunday = 1, sometimes a year at the end.
-- AWS: no seconds, but a year; `?` and weekdays as Quartz.
-- Spring, Azure, node-cron: seconds first, weekdays from Sunday = 0, as crontab. Spring has `?`, too.
+- Quartz has seconds first, `?` for the day or the weekday, Sunday = 1, and an optional year at the end.
+- AWS has no seconds, but a year. It uses `?` and weekdays like Quartz.
+- Spring, Azure and node-cron have seconds first and Sunday = 0, like crontab. Spring also has `?`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _FROM: Final = {1: "from Quartz, where Sunday is 1", 0: "from Spring, where Mond
 
 
 def explain_unsupported_cron(given: Sequence[str], path: str) -> str:
-    """Why this is refused, with the five fields to write instead where they can say the same."""
+    """Return why an expression is rejected, with the equivalent five fields if they exist."""
     fields = [field.upper() for field in given]
     known = [_FIELD.fullmatch(field) is not None for field in fields]
     if len(fields) > 5 and all(known[:5]) and not all(known):
@@ -49,7 +49,7 @@ def explain_unsupported_cron(given: Sequence[str], path: str) -> str:
 
 
 def _translate(fields: Sequence[str], sundays: Sequence[int], path: str) -> str:
-    """The five fields, once for each number that Sunday may have, where that makes a difference. Raises WhenInvalid."""
+    """Return the five fields for each numbering of Sunday that gives a different result. Raises `WhenInvalid`."""
     found: dict[str, str] = {}
     failed = None
     for sunday in sundays:
@@ -66,12 +66,12 @@ def _translate(fields: Sequence[str], sundays: Sequence[int], path: str) -> str:
 
 
 def _ends_with_year(fields: Sequence[str]) -> bool:
-    """Of six: a `?` stands for a day or a weekday, and tells where these are."""
+    """Return whether the last of six fields is a year. A `?` shows where the day and weekday fields are."""
     return "?" in (fields[2], fields[4]) or re.search(r"\d{4}", fields[5]) is not None
 
 
 def _weekdays(text: str, sunday: int) -> str:
-    """With names for numbers, where Sunday has this one."""
+    """Replace weekday numbers with names. `sunday` is the dialect's number for Sunday."""
     return ",".join(_weekday(term, sunday) for term in text.split(","))
 
 

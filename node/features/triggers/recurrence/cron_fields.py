@@ -1,6 +1,6 @@
-"""The five fields of a cron expression: what crontab's users write in each, in the form that `cronsim` takes.
+"""Converts the five fields of a crontab expression to the form that `cronsim` accepts.
 
-What `cronsim` would take and nobody means, such as a step of 90 minutes, is refused with what to write instead.
+Input that `cronsim` accepts but that is surely a mistake, such as a step of 90 minutes, is rejected with a suggestion.
 """
 
 from __future__ import annotations
@@ -13,7 +13,10 @@ from node.features.triggers.recurrence.errors import WhenInvalid
 
 
 class CronField(NamedTuple):
-    """`names` begin with that of `first`. The weekday 7 is Sunday, as 0 is: eight numbers for seven days."""
+    """The range of a cron field. `names[0]` is the name of the value `first`.
+
+    `size` counts distinct values: weekdays have eight numbers for seven days, because both 0 and 7 are Sunday.
+    """
 
     name: str
     first: int
@@ -39,7 +42,7 @@ _JENKINS: Final = re.compile(r"H(\(.*\))?(/\d+)?")
 
 
 def normalize_fields(fields: Sequence[str], path: str) -> str:
-    """Raises WhenInvalid."""
+    """Return the five fields as an expression for `cronsim`. Raises `WhenInvalid`."""
     return " ".join(
         ",".join(_normalize_term(field, term, path) for term in given.upper().split(","))
         for field, given in zip(FIELDS, fields, strict=True)
@@ -47,7 +50,7 @@ def normalize_fields(fields: Sequence[str], path: str) -> str:
 
 
 def _normalize_term(field: CronField, text: str, path: str) -> str:
-    """One of those that commas part."""
+    """Normalize one item of a comma-separated field."""
     if (special := _normalize_special(field, text, path)) is not None:
         return special
     base, slash, given = text.partition("/")
@@ -61,13 +64,13 @@ def _normalize_term(field: CronField, text: str, path: str) -> str:
     end = parse_field_value(field, last, path)
     if start <= end:
         return f"{start}-{end}/{step}" if slash else f"{start}-{end}"
-    # Over the end and on from the start: FRI-MON, or the hours 22-2.
+    # The range wraps around, as in FRI-MON or the hours 22-2.
     numbers = range(start - field.first, start - field.first + (end - start) % field.size + 1, step)
     return ",".join(str(field.first + number % field.size) for number in numbers)
 
 
 def _normalize_special(field: CronField, text: str, path: str) -> str | None:
-    """`L`, `LW`, `5L` and `FRI#2`; None for anything else."""
+    """Normalize terms such as `L`, `LW`, `5L` and `FRI#2`. Return None for an ordinary term."""
     if _JENKINS.fullmatch(text):
         advice = f'"{text}" is of Jenkins: write a number; "spread" keeps schedules from starting all at once'
         raise WhenInvalid(path, advice)

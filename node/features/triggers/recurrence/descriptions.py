@@ -1,4 +1,4 @@
-"""Rules in plain words, for people."""
+"""Describes recurrence rules in plain English."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from node.features.triggers.recurrence.rules import (
 )
 from node.language.v2.expressions.time_zones import zone_of
 
-CHARS_MAX: Final = 120  # beyond, an expression says more than its words
+CHARS_MAX: Final = 120  # Above this length, the cron expression is clearer than its description.
 
 
 def describe_rule(rule: RecurrenceRule) -> str:
-    """Such as "at 02:00 every day, Europe/Berlin"."""
+    """Return a description such as "at 02:00 every day, Europe/Berlin"."""
     match rule:
         case CronRule():
             words = _describe_cron(rule)
@@ -55,14 +55,14 @@ def _describe_cron(rule: CronRule) -> str:
             return f"every {_pluralize(step, 'minute')}"
         if minute.isdigit() and (step := _even_step(hour, 24)):
             return f"every {_pluralize(step, 'hour')}" + (f" at minute {minute}" if int(minute) else "")
-    # 0 and 45, then 0 again: not "every 45th minute".
+    # `*/45` means the minutes 0 and 45 of each hour, not "every 45th minute".
     fields = [_expand_uneven_step(minute, 60), _expand_uneven_step(hour, 24), *days]
     words: str = CronSim(" ".join(fields), EPOCH).explain()
     return f"{words[0].lower()}{words[1:]}" if len(words) <= CHARS_MAX else f"by {rule.text}"
 
 
 def _even_step(field: str, size: int) -> int:
-    """Of `*/15`; 0 for anything else, also where steps do not come out even."""
+    """Return the step of a field such as `*/15`, or 0 if it has no step that divides `size` evenly."""
     found = re.fullmatch(r"[*0]/(\d+)", field)
     step = 1 if field == "*" else int(found[1]) if found else 0
     return step if step and size % step == 0 else 0

@@ -1,11 +1,11 @@
-"""What is wrong with a rule or a calendar, and where."""
+"""The error for an invalid rule or calendar."""
 
 from __future__ import annotations
 
 
 class WhenInvalid(ValueError):
-    """The text is for people: what is wrong, and what to write instead."""
+    """A schedule's `when` or a calendar is invalid. The message tells the user what to write instead."""
 
     def __init__(self, path: str, text: str) -> None:
         super().__init__(text)
-        self.path = path  # as in the body: "when.cron", "closed[3].to"
+        self.path = path  # The field in the request body, such as "when.cron" or "closed[3].to".

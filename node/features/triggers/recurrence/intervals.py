@@ -1,4 +1,4 @@
-"""What `every` says: `15m`, `2w`, `3mo`. Time that passes, or days or months on the calendar."""
+"""Parses the interval of `every`, such as `15m`, `2w` or `3mo`: elapsed time, or calendar days or months."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ PATH: Final = "when.every"
 
 
 class RecurrenceInterval(NamedTuple):
-    """Exactly one of them is not 0. Weeks are days, years are months."""
+    """An interval with exactly one non-zero field. Weeks are stored as days, and years as months."""
 
     seconds: int = 0
     days: int = 0
@@ -34,7 +34,7 @@ _FORMS: Final = "write 15m, 6h, 1d, 2w, 3mo or 1y"
 
 
 def parse_interval(raw: Any) -> RecurrenceInterval:
-    """Also `15 minutes`, `1h30m`, `week` and ISO 8601's `PT15M`. Raises WhenInvalid."""
+    """Parse an interval such as `15m`, `15 minutes`, `1h30m`, `week` or `PT15M`. Raises `WhenInvalid`."""
     text = normalize_text(raw, PATH, 60)
     if re.fullmatch(r"\d+M", text):
         raise WhenInvalid(PATH, f'write {text[:-1]}m for minutes or {text[:-1]}mo for months, not "{text}"')
@@ -59,7 +59,7 @@ def parse_interval(raw: Any) -> RecurrenceInterval:
 
 
 def _normalize(text: str) -> str:
-    """ISO 8601 has M for months before the T, and for minutes behind it."""
+    """Convert to lowercase counts and units. In ISO 8601, M means months before the T and minutes after it."""
     if re.fullmatch(r"P[\dTYMWDHS]+", text) is None:
         return text.lower().removeprefix("every ")
     days, _, time = text[1:].partition("T")

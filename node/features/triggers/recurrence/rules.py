@@ -1,7 +1,7 @@
-"""Rules: `cron`, `every` and `at`, as the `when` of a schedule has them.
+"""The recurrence rules in a schedule's `when`: `cron`, `every` and `at`.
 
-A rule is a row of local times, and `clocks.py` says when the clocks show them; only `every` with minutes or hours
-counts the time that passes. No clock is read here.
+A rule is a sequence of local times, which `clock_changes.py` converts to Unix times. Only `every` with minutes or hours
+counts elapsed time instead. This module reads no clock.
 """
 
 from __future__ import annotations
@@ -50,12 +50,12 @@ class RecurrenceRule(Protocol):
     def zone(self) -> str: ...
 
     def after(self, watermark: Watermark) -> tuple[Watermark, float, str] | None:
-        """The next due time: its mark, its Unix seconds, and what is odd about it. None: there is none left."""
+        """Return the next scheduled time as (watermark, Unix time, note for users), or None if there are no more."""
 
 
 @dataclass(frozen=True, slots=True)
 class CronRule:
-    """`text` has the five fields as typed, `fields` as `cronsim` takes them; `both`: see `next_shown`."""
+    """A `cron` rule. `text`, `fields` and `both` are as in `CronExpression`."""
 
     zone: str
     text: str
@@ -68,7 +68,7 @@ class CronRule:
 
 @dataclass(frozen=True, slots=True)
 class FixedIntervalRule:
-    """Counts the time that passes from the moment `first` on."""
+    """A rule that repeats after a fixed elapsed time, counted from the Unix time `first`."""
 
     zone: str
     first: int
@@ -87,7 +87,7 @@ class FixedIntervalRule:
 
 @dataclass(frozen=True, slots=True)
 class DayIntervalRule:
-    """Each so many days at one clock time."""
+    """A rule that repeats every `days` days at the same local time."""
 
     zone: str
     first: datetime
@@ -103,7 +103,7 @@ class DayIntervalRule:
 
 @dataclass(frozen=True, slots=True)
 class MonthIntervalRule:
-    """Each so many months on one day, or on the last day of a month that lacks it."""
+    """A rule that repeats every `months` months on the same day, or on the last day of a shorter month."""
 
     zone: str
     first: datetime
@@ -124,7 +124,7 @@ class MonthIntervalRule:
         return found if found > local else self._occurrence(count + 1)
 
     def _occurrence(self, count: int) -> datetime:
-        """Counted from the first one: 31 January, 28 February, 31 March."""
+        """Return occurrence number `count`. It is computed from the first: 31 January, 28 February, 31 March."""
         years, month = divmod(self.first.month - 1 + count * self.months, 12)
         year = self.first.year + years
         return self.first.replace(year, month + 1, min(self.first.day, monthrange(year, month + 1)[1]))
@@ -132,7 +132,11 @@ class MonthIntervalRule:
 
 @dataclass(frozen=True, slots=True)
 class TimeListRule:
-    """Listed times: their moments in order, which of them were given as moments, and what is odd about some."""
+    """An `at` rule, which lists its times.
+
+    `moments` holds the sorted Unix times, `fixed` those that were given with an offset, and `notes` the remarks on
+    clock changes.
+    """
 
     zone: str
     moments: tuple[int, ...]
@@ -149,7 +153,7 @@ class TimeListRule:
 
 
 def parse_rule(when: Mapping[str, Any]) -> RecurrenceRule:
-    """Of `cron`, `every` with `from`, or `at`; without a `zone` its times are in UTC. Raises WhenInvalid."""
+    """Parse `cron`, `every` with `from`, or `at`. The default `zone` is UTC. Raises `WhenInvalid`."""
     given = [kind for kind in _KEYS if kind in when]
     if len(given) != 1:
         found = f", not {' and '.join(given)}" if given else ""
@@ -167,7 +171,7 @@ def parse_rule(when: Mapping[str, Any]) -> RecurrenceRule:
 
 
 def check_has_future_time(rule: RecurrenceRule, now: float) -> None:
-    """Raises WhenInvalid for a rule that has no due time in the ten years after `now` (Unix seconds)."""
+    """Raise `WhenInvalid` if the rule has no scheduled time in the ten years after the Unix time `now`."""
     found = rule.after(watermark_at(now, rule.zone))
     if found is None and isinstance(rule, TimeListRule):
         raise WhenInvalid("when.at", "has no time that is still to come")

@@ -1,4 +1,4 @@
-"""Due times: what a rule, a calendar and a spread make together."""
+"""Combines a rule, a calendar and a spread into scheduled times."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ ON_CLOSED: Final[tuple[OnClosed, ...]] = ("skip", "next_open", "previous_open")
 class ScheduledTime(Struct, frozen=True):
     """A time at which a schedule is due."""
 
-    mark: Watermark  # its own time by the rule; the next search goes on here
-    time: float  # Unix seconds of it: what the log shows and a workflow gets
-    start: float  # Unix seconds from which it may start: moved by a calendar, spread
-    closed: str = ""  # why it is not to start: the calendar is closed, and says why
-    moved: str = ""  # a calendar has moved it: to when, and why; for people
-    note: str = ""  # what is odd about it, for people
+    mark: Watermark  # The time that the rule gave. The next search continues from it.
+    time: float  # The Unix time that the log shows and the workflow gets.
+    start: float  # The earliest start in Unix time, after the calendar and spread are applied.
+    closed: str = ""  # The calendar's reason for skipping the run.
+    moved: str = ""  # A note for users on where the calendar moved the run, and why.
+    note: str = ""  # A note for users on irregularities, such as a clock change.
 
 
 def next_scheduled_time(
@@ -36,13 +36,13 @@ def next_scheduled_time(
     watermark: Watermark,
     spread_s: float,
 ) -> ScheduledTime | None:
-    """The next due time after a mark. None: the rule has none left.
+    """Return the first scheduled time after the watermark, or None if the rule has no more.
 
-    One that a calendar moves is not to start either where another takes its place: with `next_open` the next one, if
-    that comes no later; with `previous_open` what was due up to the mark, if the moment is not after it. So `start`
-    never goes back from one due time to the next, and a schedule that is new never starts the past.
+    A run that the calendar moves is skipped if another run supersedes it. With `next_open`, that happens if the next
+    scheduled time is no later than the new time. With `previous_open`, it happens if the new time is not after the
+    watermark. As a result, `start` never decreases from one run to the next, and a new schedule never runs past times.
 
-    `spread_s` is what `spread_of` gives; it takes no start into a time at which the calendar is closed.
+    `spread_s` is the result of `spread_delay`. It never moves a start into a closed period.
     """
     found = rule.after(watermark)
     if found is None:
@@ -73,7 +73,7 @@ def next_scheduled_time(
 def _superseded_reason(
     rule: RecurrenceRule, on_closed: str, watermark: Watermark, next_watermark: Watermark, start: float
 ) -> str:
-    """Why a due time that was moved to `start` is not to start; empty if it is."""
+    """Return why a run that was moved to `start` is skipped, or "" if it should start."""
     if on_closed == "next_open":
         following = rule.after(next_watermark)
         return "the next due time covers it" if following is not None and following[1] <= start else ""
@@ -85,7 +85,7 @@ def _superseded_reason(
 
 
 def _apply_spread(start: float, spread_s: float, calendar: BusinessCalendar, zone: ZoneInfo) -> float:
-    """No later than the last open minute, if the calendar closes meanwhile."""
+    """Delay a start by the spread, but only up to the last open minute if the calendar is closed by then."""
     later, _ = local_time_at(start + spread_s, zone)
     if not calendar.why_closed(later):
         return start + spread_s
@@ -93,5 +93,5 @@ def _apply_spread(start: float, spread_s: float, calendar: BusinessCalendar, zon
 
 
 def spread_delay(name: str, spread_s: float) -> float:
-    """How much later than others a schedule starts: a part of `spread_s` that its name decides, in whole seconds."""
+    """Return a schedule's start delay in whole seconds: a fraction of `spread_s` derived from its name."""
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest()) * int(spread_s) >> 64

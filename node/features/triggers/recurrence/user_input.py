@@ -1,4 +1,4 @@
-"""Text as people type and paste it: blanks that nobody sees, dashes of word processors, quotes around it."""
+"""Normalizes typed and pasted text, which can have invisible spaces, typographic dashes and quotes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from node.features.triggers.recurrence.errors import WhenInvalid
 
-YEARS: Final = range(1970, 2500)  # others are slips of the finger
+YEARS: Final = range(1970, 2500)  # Other years are assumed to be typos.
 
 _ASCII_EQUIVALENTS: Final = str.maketrans(
     {**dict.fromkeys("‐‑‒–—―−", "-"), **dict.fromkeys("∗⁎✱", "*"), **dict.fromkeys("‘’‛", "'")}
@@ -19,7 +19,10 @@ _TIME: Final = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d)?)?(Z|[+-]\d\d:\
 
 
 def normalize_text(raw: Any, path: str, chars_max: int) -> str:
-    """The same with plain signs and single blanks. Raises WhenInvalid for what is no text, empty or too long."""
+    """Return the text with plain punctuation and single spaces.
+
+    Raises `WhenInvalid` if the value is not a string, is empty or is too long.
+    """
     if not isinstance(raw, str):
         raise WhenInvalid(path, f"write text in quotes, not {str(raw)[:40]}")
     text: str = raw
@@ -35,8 +38,9 @@ def normalize_text(raw: Any, path: str, chars_max: int) -> str:
 
 
 def read_time(raw: Any, path: str) -> datetime:
-    """`2027-01-04T08:00`, also with seconds or an offset, or only the day, which is its first minute. 24:00 is the end
-    of a day. Raises WhenInvalid.
+    """Parse a time such as `2027-01-04T08:00`, with optional seconds and offset. Raises `WhenInvalid`.
+
+    A date alone means the start of that day, and 24:00 means its end.
     """
     if isinstance(raw, str) and _TIME.fullmatch(raw):
         text = raw

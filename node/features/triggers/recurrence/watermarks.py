@@ -1,4 +1,4 @@
-"""Marks: up to where the due times of a rule are decided."""
+"""Watermarks, which record the point up to which a rule's scheduled times are decided."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from node.features.triggers.recurrence.zones import read_zone
 
 
 class Watermark(Struct, frozen=True, array_like=True, gc=False):
-    """A time on the clocks of a zone, to the minute where its seconds are 0. It may be one that a clock change skips:
-    a rule of 02:30 has its mark there also on a day without a 02:30.
+    """A local time up to which a schedule is decided. Seconds are omitted if they are 0.
 
-    Being local, it stays right when the rules of a zone change: 02:30 is decided, at whatever moment it was. A rule
-    that counts the time that passes has its marks in UTC, with a Z at the end.
+    It can be a time that a clock change skips: a rule for 02:30 has its watermark there even on a day without a 02:30.
+    Because it is local, it stays correct when the rules of a time zone change. A rule that counts elapsed time has
+    watermarks in UTC, with a trailing Z.
     """
 
-    local: str  # "2027-10-31T02:30"; sorts by time, but for an hour that comes twice
-    again: bool = False  # the clocks show it for the second time, after they went back
+    local: str  # For example "2027-10-31T02:30". Sorts by time, except in a repeated hour.
+    again: bool = False  # The second occurrence, after the clocks went back.
 
 
 def local_watermark(local: datetime, again: bool = False) -> Watermark:
@@ -31,14 +31,15 @@ def utc_watermark(moment: int) -> Watermark:
 
 
 def watermark_at(moment: float, zone: str) -> Watermark:
-    """Where a rule begins that is made at this moment (Unix seconds): it never starts the past. Raises WhenInvalid for
-    an unknown zone.
+    """Return the watermark at a Unix time. A new rule starts from it, so it never runs past times.
+
+    Raises `WhenInvalid` for an unknown zone.
     """
     return local_watermark(*local_time_at(moment, read_zone(zone)))
 
 
 def watermark_local_time(watermark: Watermark, zone: str) -> tuple[datetime, bool]:
-    """The local time of a mark, and whether it comes for the second time."""
+    """Return the local time of a watermark, and whether it is the second occurrence of that time."""
     local = datetime.fromisoformat(watermark.local)
     return (
         (local, watermark.again)
@@ -48,7 +49,7 @@ def watermark_local_time(watermark: Watermark, zone: str) -> tuple[datetime, boo
 
 
 def watermark_timestamp(watermark: Watermark, zone: str) -> float:
-    """Unix seconds of a mark; of one that was skipped, the first moment after the gap."""
+    """Return the Unix time of a watermark. A skipped local time maps to the end of the gap."""
     local = datetime.fromisoformat(watermark.local)
     return (
         local_to_timestamp(local, read_zone(zone), watermark.again)

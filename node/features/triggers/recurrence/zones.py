@@ -1,4 +1,4 @@
-"""Names of time zones as people write them. Their rules: `workflow/level2/zones.py`."""
+"""Parses time zone names as users write them. The zones are loaded by `node/language/v2/expressions/time_zones.py`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from node.language.v2.expressions.time_zones import zone_names, zone_of
 PATH: Final = "when.zone"
 CHARS_MAX: Final = 100
 
-# Clocks say these for half of the year only, or in more than one country. The likeliest place is a hint, no more.
+# These abbreviations are seasonal or ambiguous, so the most likely zone is only suggested.
 _ABBREVIATIONS: Final = {
     "PST": "America/Los_Angeles",
     "PDT": "America/Los_Angeles",
@@ -36,7 +36,7 @@ _OFFSET: Final = re.compile(r"(?:UTC|GMT)?([+-])0?(\d{1,2})(?::?00)?", re.ASCII)
 
 
 def read_zone(raw: Any) -> ZoneInfo:
-    """`europe/berlin` and `America/New York` are understood. Raises WhenInvalid."""
+    """Return a time zone, also for names like `europe/berlin` and `America/New York`. Raises `WhenInvalid`."""
     return _read(raw if isinstance(raw, str) else normalize_text(raw, PATH, CHARS_MAX))
 
 
@@ -56,7 +56,7 @@ def _hint(text: str) -> str:
         return f'write a place, such as "{zone_name}"'
     if offset := _OFFSET.fullmatch(text.upper()):
         fixed = f"Etc/GMT{'-' if offset[1] == '+' else '+'}{offset[2]}"
-        if fixed in zone_names():  # which count the other way round
+        if fixed in zone_names():  # Etc/GMT zones have the opposite sign.
             return f'write a place, such as "Europe/Berlin", or "{fixed}" for {text} all the year'
     return ""
 

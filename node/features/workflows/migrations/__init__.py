@@ -1,5 +1,6 @@
-"""Live executions move to another version of their workflow.
+"""Migration of running executions to another version of their workflow.
 
-`bridge.py` is what the leader tells replicas of two versions, `fitting.py` and `layout.py` say whether and where an
-execution fits into the new one, `moving.py` moves it. docs/adr/0046-a-migration-goes-by-step-ids.md says why.
+Read `version_diff.py` first: it describes two versions for the replicas. `compatibility.py` and `layout.py` decide
+whether and where an execution fits the new version, and `execution_move.py` moves it. The design is explained in
+docs/adr/0046-a-migration-goes-by-step-ids.md.
 """

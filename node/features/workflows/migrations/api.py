@@ -1,4 +1,4 @@
-"""/v1/workflows/{id}/migrations: live executions move to another version."""
+"""Routes for `/v1/workflows/{id}/migrations`, which move running executions to another version."""
 
 from __future__ import annotations
 
@@ -45,15 +45,18 @@ TAG: Final = "migrations"
 TAG_ABOUT: Final = "Live executions move to another version of their workflow"
 
 migration_named_max: Final = 1000
-"""Executions that a request names one by one."""
+"""The most executions that a request may list by ID."""
 _Version = Annotated[int, Meta(ge=1, le=2**53)]
 _Name = Annotated[str, Meta(min_length=1, max_length=100)]
 
 
 class MigrationBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The executions of version `from`, or those in `executions`, go `to` a version or a label. `resend_unknown`: also
-    those with a write whose outcome is unknown, which is sent again under the same key. `wait_s`: so long one is held
-    for a step that runs; then it is refused, and goes on."""
+    """Moves the executions of version `from`, or those listed in `executions`, to the version or label `to`.
+
+    `resend_unknown` also moves executions with an in-doubt write, which is sent again with the same key. `wait_s` is
+    how long an execution is paused while a running step finishes. After that, it is refused and continues on its own
+    version.
+    """
 
     to: _Version | _Name
     from_: _Version | None = field(name="from", default=None)
@@ -74,7 +77,7 @@ class MigrationBody(Struct, frozen=True, forbid_unknown_fields=True):
     is_dry_run=True,
 )
 async def dry_run_migration(call: Call) -> AnyReply:
-    """How many executions could move now, and why the others could not, by reason and step."""
+    """Preview a migration: count the executions that could move, and group the others by reason and step."""
     return Reply(as_json(_object(await call.call_leader(q.DryRunMigration(await _read_request(call))))))
 
 
@@ -88,10 +91,10 @@ async def dry_run_migration(call: Call) -> AnyReply:
     resource="Workflow id",
 )
 async def start_migration(call: Call) -> AnyReply:
-    """Move the executions that are live now to another version; the cluster goes on with it by itself.
+    """Start moving the running executions to another version. The migration continues in the background.
 
-    409 while another migration of the workflow runs. The same request under the same Idempotency-Key gives the same
-    migration.
+    Returns 409 while another migration of the workflow is running. Repeating the request with the same Idempotency-Key
+    returns the same migration.
     """
     request = await _read_request(call)
     key = idempotency_key_of(call, None) or secrets.token_hex(16)
@@ -108,7 +111,7 @@ async def start_migration(call: Call) -> AnyReply:
     resource="Workflow id",
 )
 async def list_migrations(call: Call) -> AnyReply:
-    """The migrations of a workflow, newest first."""
+    """List the migrations of a workflow, newest first."""
     call.query()
     views = await call.call_leader(q.ListMigrations(call.parameters["id"]))
     return Reply(as_json({"migrations": [_object(view) for view in views]}))
@@ -123,7 +126,7 @@ async def list_migrations(call: Call) -> AnyReply:
     resource="Workflow id",
 )
 async def get_migration(call: Call) -> AnyReply:
-    """How far a migration is, and whom it has refused."""
+    """Get the progress of a migration, and the executions that it refused."""
     call.query()
     view = await call.call_leader(q.GetMigration(call.parameters["id"], call.parameters["migration"]))
     return Reply(as_json(_object(view)))
@@ -138,7 +141,7 @@ async def get_migration(call: Call) -> AnyReply:
     resource="Workflow id",
 )
 async def stop_migration(call: Call) -> AnyReply:
-    """Move no further execution; those that it holds go on with their version."""
+    """Stop a migration. The executions that it paused continue on their own version."""
     if call.request.body_exists:
         await call.body()
     view = await call.call_leader(q.StopMigration(call.parameters["id"], call.parameters["migration"]))

@@ -1,5 +1,7 @@
-"""On the node that leads, migrations go on: a few executions in each entry, with room for others between. Nothing is
-kept here that a new leader could not find in the state."""
+"""Runs migrations on the leader, a few executions per log entry, with pauses for other work.
+
+A new leader can rebuild everything here from the state.
+"""
 
 from __future__ import annotations
 
@@ -36,26 +38,26 @@ from node.features.workflows.migrations.state import (
 log = logging.getLogger(__name__)
 
 BATCH_SIZE_MAX, WORK_MAX = 8, 500
-"""Executions of one entry, and their steps and entries of history: about 1 ms of each replica."""
+"""The limits for one log entry: executions, and their steps plus history entries. This is about 1 ms per replica."""
 PAUSE_FACTOR, PAUSE_S_MAX = 2.0, 0.1
-"""For how many times as long as an entry took others are served then: benchmarks/migrations.py."""
+"""The pause after an entry, as a multiple of its duration, and its cap. See benchmarks/migrations.py."""
 POLL_INTERVAL_S: Final = 0.05
-"""Between two looks at executions that are held."""
+"""The interval between checks of paused executions."""
 RETRY_S: Final = 0.5
 
 
 class Migrator(BackgroundService):
-    """Owner of the lines of executions that wait for their turn."""
+    """Owns the queues of executions that are waiting to migrate."""
 
     skip_on_witness = True
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         return cls(node.coordinator)
 
     def __init__(self, coordinator: Coordinator | None) -> None:
-        """`coordinator`: None on nodes that never lead."""
+        """Create the migrator. `coordinator` is None on nodes that never lead."""
         self._coordinator = coordinator
         self._wake = asyncio.Event()
         self._queues: dict[MigrationKey, _MigrationQueue] = {}
@@ -65,7 +67,7 @@ class Migrator(BackgroundService):
             self._wake.set()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Advance the running migrations until cancelled."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -81,7 +83,7 @@ class Migrator(BackgroundService):
                 ended = next(
                     (key[:2] for key in PROGRESS.of(leader.state) if not _is_running(leader, key[:2])), None
                 )
-                if ended is not None:  # first: the next migration may hold the same executions
+                if ended is not None:  # Clean up first: the next migration may pause the same executions.
                     await _propose(leader, ClearMigration(*ended))
                 elif not self._queues:
                     break
@@ -89,14 +91,14 @@ class Migrator(BackgroundService):
                     await asyncio.sleep(POLL_INTERVAL_S)
 
     async def _advance(self, leader: Coordinator, key: MigrationKey) -> bool:
-        """False: there was nothing to do."""
+        """Propose the migration's next command. Return False if there was nothing to do."""
         if not _is_running(leader, key):
             del self._queues[key]
             return True
         row, started_at = MIGRATIONS.of(leader.state)[key], leader.clock.monotonic()
         try:
             command = await self._queues[key].next_command(row)
-        except Exception:  # it would end one leader after the other
+        except Exception:  # Otherwise the error would crash every leader in turn.
             log.exception(
                 "a migration cannot go on", extra={"event": "migrations.failed", "migration": row.id}
             )
@@ -114,7 +116,7 @@ def _is_running(leader: Coordinator, key: MigrationKey) -> bool:
 
 
 async def _propose(leader: Coordinator, command: Command) -> None:
-    """The state tells whether it took effect."""
+    """Propose a command, and pause if that fails. The state shows whether it took effect."""
     try:
         await leader.propose(command, size=len(encode(command)))
     except ThaiyyalError:
@@ -122,7 +124,7 @@ async def _propose(leader: Coordinator, command: Command) -> None:
 
 
 class _MigrationQueue:
-    """Of one migration."""
+    """The executions that one migration has yet to move."""
 
     def __init__(self, leader: Coordinator, key: MigrationKey) -> None:
         self._leader, self._tenant = leader, key[0]
@@ -151,7 +153,10 @@ class _MigrationQueue:
         return await self._build_batch(row, self._preparer, due) if due else None
 
     def _ready_paused(self, paused: dict[str, float]) -> list[tuple[int, str]]:
-        """Those that it need not, or may not, hold any longer. Number 0: it has ended."""
+        """Return (number, ID) of the paused executions that need not or may not wait any longer.
+
+        The number is 0 if the execution has ended.
+        """
         now, found = self._leader.cluster_clock.now(), []
         for id, until in paused.items():
             x = self._leader.state.executions.get(id)

@@ -1,5 +1,7 @@
-"""A step that is held at a breakpoint stays so through a migration, where it is next in the new version too. Else it is
-held when it is reached, as that of any execution. Part of `apply`."""
+"""Preserves breakpoint pauses across a migration. This runs inside `apply`.
+
+A paused step stays paused if it is also next in the new version. Otherwise it pauses when it is reached, as usual.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ from node.features.workflows.migrations.version_diff import VersionPair
 
 
 class LiftedBreakpoint(NamedTuple):
-    """`before`: the steps before it in its task, with the results that were there to be looked at."""
+    """A step that was paused at a breakpoint. `before` has the earlier steps of its task, with their results."""
 
     step: str
     path: tuple[int, ...]
@@ -24,7 +26,7 @@ class LiftedBreakpoint(NamedTuple):
 def lift_breakpoints(
     t: Transition, x: Execution, versions: VersionPair, fit: MigrationFit
 ) -> list[LiftedBreakpoint]:
-    """Under the old plan: what they hold waits for the migration instead."""
+    """Make the attempts that are paused at breakpoints wait for the migration instead. This uses the old plan."""
     old, found = versions.old, []
     for scope, attempt, stop in list(attempts_at_breakpoints(x)):
         steps = old.program.segments[attempt.segment].steps
@@ -44,7 +46,10 @@ def lift_breakpoints(
 def restore_breakpoints(
     t: Transition, x: Execution, versions: VersionPair, lifted: list[LiftedBreakpoint]
 ) -> None:
-    """Under the new plan, while all that is ready waits for the migration."""
+    """Pause the steps at their breakpoints again, under the new plan.
+
+    All ready attempts must still be waiting for the migration.
+    """
     new = versions.new
     for each in lifted:
         if each.step not in new.numbers:

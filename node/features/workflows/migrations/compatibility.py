@@ -1,5 +1,7 @@
-"""Whether an execution fits into another version, and what becomes of each of its attempts there. Pure; it changes
-nothing. `apply` asks it before a move, and the leader for a dry run."""
+"""Decides whether an execution can move to another version, and what happens to each of its attempts.
+
+This module changes nothing. `apply` uses it before a move, and the leader uses it for dry runs.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +33,10 @@ _WAITS: Final = frozenset({Stage.TIMER, Stage.SIGNAL, Stage.CHILD, Stage.BACKOFF
 
 
 class MigrationFit:
-    """Making it raises DoesNotFit. For an execution with active attempts it is a forecast; `runs` tells which of them a
-    worker has."""
+    """Describes how one execution maps onto the new version. Construction raises `CannotMigrate`.
+
+    If the execution has active attempts, this is only a forecast. `is_running` says which of them are on a worker.
+    """
 
     def __init__(
         self,
@@ -46,14 +50,14 @@ class MigrationFit:
         self._state, self._x, self._versions = state, x, versions
         self._old, self._new = versions.old, versions.new
         self.segment_map: dict[int, int] = {}
-        """Old segment of the root -> new one, of those whose attempts go along. Others had not begun."""
+        """Maps old root segments to new ones, for the attempts that are carried over. The others had not started."""
         self.restarted: list[Attempt] = []
-        """Of the root: they wait no longer for what the old step asked for."""
+        """Root attempts that restart, and so stop waiting for what the old step requested."""
         self.reset_breakpoints: list[Attempt] = []
-        """Of the root: their task is another, so what was done to it at breakpoints counts no more."""
+        """Root attempts whose task has changed, so that their breakpoint edits are discarded."""
         self.redriven: list[tuple[Scope, Attempt]] = []
         self.changed: set[int] = set()
-        """Those of `places` whose step is another."""
+        """The segments in `segment_map` whose step has changed."""
         self.effects: dict[MigrationFinding, None] = {}
         self._check_execution()
         self.past = SettledSteps(x, versions)
@@ -71,7 +75,7 @@ class MigrationFit:
             for attempt in scope.attempts.values():
                 self._check_failures(scope, attempt, resend_unknown)
         self.unsaved_state_step = self._check_state()
-        """See `Migrated`."""
+        """The step whose change to the shared state was not saved, if any. See `Migrated`."""
         self._check_signals()
         self._check_classification()
 
@@ -84,7 +88,7 @@ class MigrationFit:
             raise CannotMigrate("history_full")
 
     def _counterpart(self, step: int, *, is_of_root: bool = True) -> int:
-        """Of a step that has begun."""
+        """Return the new number of a step that has started. Raises `CannotMigrate` if it is gone or changed type."""
         found = self._versions.steps.get(step)
         if found is None or (is_of_root and self._new.program.scope_of[self._new.segment_of[found]]):
             raise CannotMigrate("step_gone", self._old.ids[step])
@@ -93,7 +97,7 @@ class MigrationFit:
         return found
 
     def _check_finished_loop(self, step: int, found: int) -> None:
-        """Of a loop that has ended: a step that was taken out of it would run once more."""
+        """Refuse if a step was moved out of a finished loop, because it would run once more."""
         plan = self._old.program.segments[self._old.segment_of[step]]
         if plan.body is not None and plan.steps[0] == step:
             body = self._new.program.segments[self._new.segment_of[found]].body
@@ -103,7 +107,7 @@ class MigrationFit:
                     raise CannotMigrate("step_gone", id)
 
     def _main_step(self, segment: int) -> int:
-        """The one that an attempt stands for: that waits, or has the effect."""
+        """Return the step that represents the segment's attempt: the one that waits, or has the effect."""
         plan = self._old.program.segments[segment]
         return plan.steps[0 if plan.effect == "wait" and plan.steps[0] not in self.past.settled else -1]
 
@@ -207,14 +211,17 @@ class MigrationFit:
             self.effects[MigrationFinding("redriven", id)] = None
             self.redriven.append((scope, attempt))
 
-    # ---- what the execution has beside them -------------------------------------------------------------------
+    # ---- other state of the execution ----------------------------------------------------------------------
 
     def _is_over(self, step: int) -> bool:
-        """Of the new plan."""
+        """Return whether a step of the new plan has a result or is skipped."""
         return step in self.layout.skipped or self._old.numbers.get(self._new.ids[step]) in self.past.results
 
     def _check_state(self) -> str:
-        """A task that nothing follows does not report the shared state."""
+        """Return a step whose change to the shared state was not saved, and refuse if a pending step needs it.
+
+        A task without successors does not report the shared state.
+        """
         old, x = self._old, self._x
         unsaved = x.migrated.unkept if x.migrated is not None else ""
         for step in self._versions.diff.state_writers:
@@ -226,7 +233,7 @@ class MigrationFit:
         return unsaved
 
     def _check_signals(self) -> None:
-        """Who may send one that is kept was judged by the old version."""
+        """Refuse if a buffered signal, which the old version authorized, could decide a new or changed approval."""
         if not self._x.signals:
             return
         for step, id in enumerate(self._new.ids):
@@ -235,7 +242,10 @@ class MigrationFit:
                 raise CannotMigrate("signal_kept", id)
 
     def _check_classification(self) -> None:
-        """Its row of keys was made at its start, and what it holds was sealed by the old version."""
+        """Refuse incompatible changes to the data classification.
+
+        The execution's keys were created at its start, and its data was encrypted under the old version.
+        """
         state, x = self._state, self._x
         old, new = [
             declared_classification(state, x.tenant, x.workflow_id, plan.hash, plan.marks)
@@ -263,7 +273,7 @@ def _has_iterations(attempt: Attempt | None, saved: SavedLoopProgress | None) ->
 
 
 def _starts_writes(program: Program, segment: int) -> bool:
-    """Is it a sub-workflow, or a loop with a write or a sub-workflow inside?"""
+    """Return whether the segment is a sub-workflow, or a loop that contains a write or a sub-workflow."""
     plan = program.segments[segment]
     if plan.body is None or plan.body in program.reminders:
         return program.plan.step_types[plan.steps[0]] == "sub_workflow"
@@ -271,7 +281,7 @@ def _starts_writes(program: Program, segment: int) -> bool:
 
 
 def _child_writes(state: State, id: str) -> bool:
-    """May it have written; or may it yet, when it is left to go on alone?"""
+    """Return whether the child may have written, or may still write after it is abandoned."""
     child = state.executions.get(id)
     if child is None or child.generation:
         return True  # It is being continued, and its phases do not show the steps that failed before.

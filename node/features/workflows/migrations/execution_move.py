@@ -1,7 +1,7 @@
-"""An execution that fits, and of which nothing runs, becomes one of the new version. Part of `apply`.
+"""Moves a compatible execution that has no running attempts to the new version. This runs inside `apply`.
 
-First, under the old plan, every wait ends that does not go along. Then whatever has the number of a step, a segment, an
-edge or a body gets the new one; attempts get numbers that none has had, which fences all that is still on its way.
+First, under the old plan, it ends every wait that is not carried over. Then it renumbers all steps, segments, edges and
+loop bodies. Attempts get unused numbers, which fences off any message that is still in flight.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ from node.language.messages import TRY_BITS, try_number_of
 
 
 def pause_for_migration(t: Transition, x: Execution) -> None:
-    """Nothing more of it is handed out."""
+    """Stop dispatching the execution's tasks."""
     if not x.is_migrating:
         t.touch(x)
         x.is_migrating = True
@@ -61,7 +61,7 @@ def pause_for_migration(t: Transition, x: Execution) -> None:
 
 
 def resume_after_migration(t: Transition, x: Execution) -> None:
-    """It goes on, with the version that it has."""
+    """Resume the execution on the version that it now has."""
     if x.is_migrating:
         t.touch(x)
         x.is_migrating = False
@@ -77,7 +77,10 @@ def move_execution(
     version: int,
     **history_fields: Any,
 ) -> None:
-    """Slots are settled before, and after. `told`: for its history."""
+    """Move the execution, and add an entry with `history_fields` to its history.
+
+    Concurrency slots must be settled before the call, and are settled again when it returns.
+    """
     assert not x.active, "what runs is not cut off"
     pause_for_migration(t, x)
     t.touch(x)
@@ -104,7 +107,7 @@ def move_execution(
     if not lifted:
         resume_after_migration(t, x)
     _continue_execution(t, x, versions, fit, skipped)
-    if lifted:  # before anything is handed out, and before another execution takes their room
+    if lifted:  # Do this before any dispatch, and before another execution takes their capacity.
         restore_breakpoints(t, x, versions, lifted)
         resume_after_migration(t, x)
     t.settle_slots()
@@ -132,8 +135,8 @@ def _end_waits(t: Transition, x: Execution, versions: VersionPair, fit: Migratio
             input_replaced(x, program, attempt.segment, ())
             t.abandon_or_cancel_child(child)
     for scope, attempt in fit.redriven:
-        if attempt.dead:  # that of a reminder has gone with its question
-            # Even a 422 may be the answer to a changed request under a key that has had its effect.
+        if attempt.dead:  # A reminder's dead letter was removed with its approval.
+            # Even a 422 may be the response to a changed request whose idempotency key already took effect.
             may_have_been_a_write = attempt.generation > 0 or attempt.segment in (scope.doubts or ())
             keeps_key = bool(program.writes[attempt.segment]) or may_have_been_a_write
             t.redrive_dead_letter(x, program, scope, attempt, None, keeps_key=keeps_key)
@@ -141,10 +144,10 @@ def _end_waits(t: Transition, x: Execution, versions: VersionPair, fit: Migratio
         t.unpark(x, x, x.attempts.pop(segment), fired=False)
     for segment, attempt in x.attempts.items():
         if attempt.stage == Stage.SLOT and versions.new.program.slots[fit.segment_map[segment]] is None:
-            _pause_instead(t, x, x, attempt)  # the limit was that of another step in its task
+            _pause_instead(t, x, x, attempt)  # The limit belonged to another step of its task.
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
-            if attempt.stage == Stage.BREAKER:  # the leader looks anew where it goes
+            if attempt.stage == Stage.BREAKER:  # The leader checks its destination again.
                 _pause_instead(t, x, scope, attempt)
 
 
@@ -163,7 +166,7 @@ def _timers(x: Execution) -> Iterator[TimerSet]:
                 yield TimerSet(key, attempt.asked.due)
 
 
-# ---- from one to the other -------------------------------------------------------------------------------------
+# ---- renumbering -------------------------------------------------------------------------------------------
 
 
 def _renumber(x: Execution, versions: VersionPair, fit: MigrationFit) -> None:
@@ -193,7 +196,9 @@ def _renumber(x: Execution, versions: VersionPair, fit: MigrationFit) -> None:
 def _migrate_fork_state(
     fork_state: dict[int, InheritedProgress], versions: VersionPair
 ) -> dict[int, InheritedProgress]:
-    """Of a fork's root, for the tasks that are the same in both. The results among it are in `Migrated.given`."""
+    """Return a fork's inherited root state for the tasks that are unchanged. Its results go to
+    `MigrationState.given`.
+    """
     old, new, found = versions.old, versions.new, {}
     for segment, each in fork_state.items():
         steps = old.program.segments[segment].steps
@@ -206,14 +211,14 @@ def _migrate_fork_state(
 
 
 class _Renumberer:
-    """Makes copies: the leader may still have the old ones in its hands, beside the old program."""
+    """Makes renumbered copies, because the leader may still use the originals with the old program."""
 
     def __init__(self, versions: VersionPair, fence: int) -> None:
         self._versions, self._fence = versions, fence
         self._steps: dict[int, Steps] = {}
 
     def entry(self, entry: JournalEntry) -> JournalEntry:
-        """It gives the same events as before."""
+        """Return a renumbered history entry that produces the same events."""
         steps, new = entry.steps, self._versions.new
         if steps is None:
             if entry.segment < 0:
@@ -229,7 +234,7 @@ class _Renumberer:
         return replace(entry, segment=-1, steps=steps)
 
     def by_segment(self, scope: Scope, map_segment: Callable[[int], int]) -> None:
-        """What the root and bodies both have."""
+        """Renumber the per-segment fields that the root scope and loop bodies have in common."""
         scope.attempts = {
             map_segment(at): self._attempt(each, map_segment(at)) for at, each in scope.attempts.items()
         }
@@ -239,7 +244,7 @@ class _Renumberer:
         scope.doubts = {map_segment(at): end for at, end in (scope.doubts or {}).items()} or None
 
     def body(self, old: LoopBody) -> LoopBody:
-        """Of a loop that is the same in both."""
+        """Return a renumbered body of a loop that is the same in both versions."""
         versions = self._versions
         before, after, map_segment = versions.old.program, versions.new.program, versions.segment
         segments = before.bodies[old.body].segments
@@ -281,7 +286,7 @@ class _Renumberer:
 
 
 def _update_references(t: Transition, x: Execution, versions: VersionPair) -> None:
-    """Children and dead letters point at its attempts."""
+    """Update the child executions and dead letters that refer to the execution's attempts."""
     dead_letters = t.state.deadletters
     for scope in scopes_of(x):
         for at, attempt in scope.attempts.items():
@@ -292,7 +297,7 @@ def _update_references(t: Transition, x: Execution, versions: VersionPair) -> No
                     child.parent = replace(child.parent, segment=at, attempt=attempt.number)
             elif attempt.dead:
                 dead_letter, queue = dead_letters.letters[attempt.dead], versions.new.program.queues[at]
-                # From feature level 20 on, the letter still names the version in which the step failed.
+                # From feature level 20 on, the dead letter still names the version in which the step failed.
                 version = dead_letter.workflow_version if t.state.level >= LEVEL_0_23 else x.workflow_version
                 dead_letters.renew(replace(dead_letter, segment=at, queue=queue, workflow_version=version))
 

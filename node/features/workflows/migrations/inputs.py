@@ -1,4 +1,4 @@
-"""What the new version makes of the inputs of an execution. The leader computes it, as for a start."""
+"""Computes an execution's inputs under the new version. The leader does this, as it does for a start."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from node.values.references import ReferenceInvalid, fields_of, object_of, text_
 
 
 class MigratedInputs(Struct, frozen=True, array_like=True):
-    """An input that it has, or had by default, stays as it is."""
+    """The defaults and policy keys that a migration sets. Existing inputs and old defaults do not change."""
 
     defaults: list[tuple[bytes, bytes]] = []  # encoded names and values
-    keys: list[str] | None = None  # of the new version's policies
-    unseen: str = ""  # an input whose default is new, and is read as `context`
+    keys: list[str] | None = None  # The keys of the new version's policies.
+    unseen: str = ""  # An input with a new default that is read through `context`.
 
 
 def migrate_inputs(
     x: Execution, versions: VersionPair, old: InputBinder | None, new: InputBinder | None
 ) -> MigratedInputs:
-    """Raises DoesNotFit."""
+    """Return the defaults and policy keys for the new version. Raises `CannotMigrate`."""
     try:
-        before = _defaults(old, x.context)  # those of a child are added by each of its tasks
+        before = _defaults(old, x.context)  # A child's defaults are added by each of its tasks.
     except CannotMigrate:
         before = []
     added = _defaults(new, with_defaults(x.context, before))
@@ -41,13 +41,16 @@ def migrate_inputs(
 
 
 def check_defaults_visible(x: Execution, inputs: MigratedInputs) -> None:
-    """Raises DoesNotFit: `context` is filled once, and is part of the shared state from then on."""
+    """Raise `CannotMigrate` if a new default would be missing from `context`.
+
+    `context` is filled once, and is part of the shared state from then on.
+    """
     if inputs.unseen and x.shared is not None:
         raise CannotMigrate("default_unseen", "", inputs.unseen)
 
 
 def with_defaults(context: bytes | None, defaults: list[tuple[bytes, bytes]]) -> bytes | None:
-    """Encoded inputs with further ones."""
+    """Return the encoded inputs with the defaults added."""
     return object_of([*_fields(context), *defaults]) if defaults else context
 
 

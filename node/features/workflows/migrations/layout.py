@@ -1,8 +1,10 @@
-"""The run rule, played through for the root of an execution under another plan: from the results that it has, which
-segments are done or skipped, which may run, which wait for others. Pure; it changes nothing.
+"""Recomputes an execution's root scope under another plan, without changing anything.
 
-Results count by step, since two versions put their steps into segments in different ways. At language level 2 what was
-skipped is decided anew. At level 1 the order of the steps is their meaning: nothing is put in before what has run.
+The existing results determine which segments are done, skipped, ready or waiting. Results are matched by step, because
+two versions may group steps into different segments.
+
+In language version 2, skipped steps are evaluated again. In version 1, the order of steps is significant, so nothing
+can be inserted before a step that has run.
 """
 
 from __future__ import annotations
@@ -22,8 +24,10 @@ from node.values.encrypted_format import is_opaque
 
 
 class SettledSteps:
-    """What the root of an execution has behind it, by the numbers of its own plan. What a task has computed before it
-    failed is no result: every further attempt computes it anew."""
+    """The finished steps and results of an execution's root scope, numbered by the old plan.
+
+    Values that a task computed before it failed are not results, because each retry computes them again.
+    """
 
     def __init__(self, x: Execution, versions: VersionPair) -> None:
         self._x, self._old = x, versions.old
@@ -39,7 +43,7 @@ class SettledSteps:
         self.results = {step: value for step, value in x.outputs.items() if step in self.settled}
 
     def has_failed(self, step: int) -> bool:
-        """Is its result a failure that was handled?"""
+        """Return whether the step's result is a caught failure."""
         segment = self._old.program.segments[self._old.segment_of[step]]
         if step != segment.steps[-1] or not segment.error_edges:
             return False
@@ -49,7 +53,7 @@ class SettledSteps:
         return caught_error(value) is not None and value["failed_step"] == self._old.ids[step]
 
     def takes_port(self, step: int, port: str | None) -> bool:
-        """Does a step that went well go on by this port? Raises DoesNotFit where only a runner could tell."""
+        """Return whether a successful step takes the port. Raises `CannotMigrate` if only a runner could tell."""
         if port is None or port == ERROR_PORT:
             return port is None
         old = self._old
@@ -67,7 +71,7 @@ class SettledSteps:
         raise CannotMigrate("port_unknown", old.ids[step], port)
 
     def active_sources(self, sources: StepSources) -> list[str]:
-        """Those of these that give a step its input."""
+        """Return the sources that actually supply input to a step."""
         steps = [(self._old.numbers.get(id, -1), port) for id, port in sources]
         return [
             self._old.ids[step]
@@ -84,9 +88,9 @@ class SettledSteps:
 
 
 class MigrationLayout:
-    """All in the numbers of the new plan. Making it raises DoesNotFit.
+    """The state of the root scope, numbered by the new plan. Construction raises `CannotMigrate`.
 
-    `begun`: steps without a result that have begun, each with those that share its task.
+    `started` maps each started step that has no result to the steps that share its task.
     """
 
     def __init__(
@@ -101,15 +105,15 @@ class MigrationLayout:
         self.ready: list[int] = []
         """Segments that may run."""
         self.given: list[int] = []
-        """See `Migrated`."""
+        """Steps of ready segments that already have a result. See `Migrated`."""
         self.skipped: set[int] = set()
-        """Steps."""
-        self._waits_for: dict[int, int] = {}  # segment -> a step before it that is still to run
+        """Steps that are skipped."""
+        self._waits_for: dict[int, int] = {}  # Maps a segment to an upstream step that has yet to run.
         if program.level == 1:
             last = max([*self._done, *started], default=-1)
             settled = {versions.steps[step] for step in past.settled if step in versions.steps}
             self.skipped = {step for step in settled if step < last and step not in self._done}
-        for segment in versions.new.root:  # each comes behind those that it waits for
+        for segment in versions.new.root:  # Segments are in topological order.
             self._place(segment)
 
     def _place(self, segment: SegmentPlan) -> None:
@@ -133,7 +137,7 @@ class MigrationLayout:
             self._waits_for.setdefault(edge.target, remaining[0] if before is None else before)
 
     def _remaining_steps(self, segment: SegmentPlan) -> tuple[int, ...]:
-        """Of a segment that waits for no other: its steps from the first one that is to run."""
+        """Return the steps of an unblocked segment, from the first one that still has to run."""
         for position, step in enumerate(segment.steps):
             if step in self._done:
                 is_handled = step == segment.steps[-1] and segment.error_edges

@@ -1,4 +1,4 @@
-"""What only the leader does for a migration: it finds the executions, and compiles."""
+"""The leader-only part of a migration: finding the executions, and compiling both versions."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from node.values.input_binding import InputBinder
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-_SCAN_CHUNK: Final = 2000  # executions in one turn of the loop: under 1 ms
+_SCAN_CHUNK: Final = 2000  # Executions per event loop iteration: under 1 ms.
 
 
 async def pending_executions(leader: Coordinator, tenant: str, migration: Migration) -> list[tuple[int, str]]:
-    """(number, id) of those that it is about, and that have not moved, oldest first."""
+    """Return (number, ID) of the migration's executions that have not moved yet, oldest first."""
     ids = list(leader.state.executions if migration.executions is None else migration.executions)
     found: list[tuple[int, str]] = []
     for first in range(0, len(ids), _SCAN_CHUNK):
@@ -40,7 +40,7 @@ async def pending_executions(leader: Coordinator, tenant: str, migration: Migrat
 
 
 def belongs_to_workflow(x: Execution, tenant: str, workflow_id: str) -> bool:
-    """Of a registered workflow; not sent along under its name."""
+    """Return whether the execution belongs to the registered workflow, and not to an inline one of that name."""
     return x.workflow_id == workflow_id and x.tenant == tenant and bool(x.workflow_version)
 
 
@@ -51,7 +51,7 @@ class _CompiledPair(NamedTuple):
 
 
 class MigrationPreparer:
-    """To one plan, from each that executions have."""
+    """Prepares executions for one target plan, and caches the comparison with each source plan."""
 
     def __init__(self, leader: Coordinator, target: bytes) -> None:
         self._leader = leader
@@ -60,7 +60,7 @@ class MigrationPreparer:
         self._known: dict[bytes, _CompiledPair | str] = {}
 
     async def prepare(self, id: str) -> tuple[Execution, VersionPair, MigratedInputs] | None:
-        """None: it has ended. Raises DoesNotFit."""
+        """Return the execution, its versions and its new inputs, or None if it has ended. Raises `CannotMigrate`."""
         while (x := self._leader.state.executions.get(id)) is not None:
             pair = self._known.get(plan := x.plan)
             if isinstance(pair, str):

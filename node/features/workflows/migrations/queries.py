@@ -1,4 +1,4 @@
-"""What is asked about migrations, and what begins and stops one."""
+"""Leader queries for migrations, and the mutations that start and stop them."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 _YIELD_INTERVAL_S: Final = 0.001
-"""A dry run lets others run after so long."""
+"""The interval at which a dry run yields to the event loop."""
 
 
 class MigrationRequest(Struct, frozen=True, array_like=True):
-    """See `MigrationBody`. `to` None: the label `live`."""
+    """The parameters of a migration, as in `MigrationBody`. If `to` is None, the `live` label is used."""
 
     workflow_id: str
     to: int | str | None
@@ -52,7 +52,7 @@ class MigrationRequest(Struct, frozen=True, array_like=True):
 
 
 class MigrationView(Struct, frozen=True, array_like=True):
-    """The row, without its list of executions, and how far it is."""
+    """A migration's row, without its list of executions, and its progress."""
 
     row: Migration
     counted: MigrationCounts
@@ -60,7 +60,7 @@ class MigrationView(Struct, frozen=True, array_like=True):
 
 
 class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
-    """A dry run. Raises as StartMigration."""
+    """Previews a migration. It raises the same errors as `StartMigration`."""
 
     method = "engine.migrations"
     asked_by = "any node"
@@ -97,7 +97,7 @@ class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
 
 
 class ListMigrations(Query[list[MigrationView]], frozen=True, tag=2):
-    """Of a workflow, newest first."""
+    """Returns the migrations of a workflow, newest first."""
 
     method = "engine.migrations"
     asked_by = "any node"
@@ -113,7 +113,7 @@ class ListMigrations(Query[list[MigrationView]], frozen=True, tag=2):
 
 
 class GetMigration(Query[MigrationView], frozen=True, tag=3):
-    """Raises NotFound."""
+    """Returns one migration. Raises `NotFound`."""
 
     method = "engine.migrations"
     asked_by = "any node"
@@ -125,7 +125,10 @@ class GetMigration(Query[MigrationView], frozen=True, tag=3):
 
 
 class StartMigration(Mutation[MigrationView], frozen=True, tag=320):
-    """Of the executions that are live now. Raises NotFound, Conflict, RequestInvalid, Overloaded."""
+    """Starts a migration of the executions that are running now.
+
+    Raises `NotFound`, `Conflict`, `RequestInvalid` or `Overloaded`.
+    """
 
     asked_by = "any node"
     id: str
@@ -142,7 +145,7 @@ class StartMigration(Mutation[MigrationView], frozen=True, tag=320):
 
 
 class StopMigration(Mutation[MigrationView], frozen=True, tag=321):
-    """One that has ended stays as it is. Raises NotFound."""
+    """Stops a migration, unless it has already ended. Raises `NotFound`."""
 
     asked_by = "any node"
     workflow_id: str
@@ -171,7 +174,10 @@ def _get_view(leader: Coordinator, workflow_id: str, id: str) -> MigrationView:
 
 
 async def _check_listed_executions(leader: Coordinator, request: MigrationRequest) -> None:
-    """One that has ended is no mistake: it may have moved and completed since the list was made."""
+    """Raise `NotFound` unless every listed execution belongs to the workflow.
+
+    Ended executions are accepted, because one may have moved and completed since the list was made.
+    """
     for id in request.executions or ():
         with suppress(NotFound):
             if belongs_to_workflow((await leader.live_or_ended(id))[0], own_tenant(), request.workflow_id):
@@ -180,7 +186,7 @@ async def _check_listed_executions(leader: Coordinator, request: MigrationReques
 
 
 async def _plan_migration(leader: Coordinator, id: str, request: MigrationRequest) -> tuple[Migration, bytes]:
-    """The row, and the plan that it leads to."""
+    """Validate the request, and return the migration's row and the hash of its target plan."""
     tenant, name = own_tenant(), request.workflow_id
     leader.authorizer.check_workflow(name)
     leader.authorizer.check_intervention(name)
@@ -195,7 +201,8 @@ async def _plan_migration(leader: Coordinator, id: str, request: MigrationReques
     if request.from_version == version.version:
         raise RequestInvalid(f"`from` and `to` are both version {version.version}")
     if request.from_version is not None and request.from_version > workflow.versions[-1].version:
-        leader._version(tenant, name, request.from_version)  # a lower one may be deleted, and still run
+        # A lower version may be deleted and still have executions.
+        leader._version(tenant, name, request.from_version)
     row = Migration(
         id=id,
         workflow_id=name,

@@ -1,4 +1,4 @@
-"""Why an execution does not move, and what a move does to one: codes, which are stored, and their texts."""
+"""The stored codes and the messages for why a migration refuses an execution, and for its side effects."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from msgspec import Struct
 
 
 class MigrationFinding(Struct, frozen=True, array_like=True):
-    """`other`: the second step, port, input or expression that its text names. Never a value."""
+    """A refusal or a side effect.
+
+    `other` is the second step, port, input or expression that the message names. It is never a data value.
+    """
 
     reason: str
     step: str = ""
@@ -16,13 +19,13 @@ class MigrationFinding(Struct, frozen=True, array_like=True):
 
     @property
     def message(self) -> str:
-        """For people."""
+        """The user-facing message."""
         text = REFUSALS.get(self.reason) or EFFECTS.get(self.reason, self.reason)
         return text.format(step=self.step, other=self.other)
 
 
 class CannotMigrate(Exception):
-    """Raised before anything has changed."""
+    """Raised when an execution does not fit the new version. Nothing has changed at that point."""
 
     def __init__(self, reason: str, step: str = "", other: str = "") -> None:
         super().__init__(reason)

@@ -1,5 +1,8 @@
-"""A migration is a row of its tenant: which executions go where. How far it is, and which of them it holds, is a row
-in each slice. Whoever leads goes on with it, and lets go of those when it has ended (background.py)."""
+"""The replicated tables and commands of migrations.
+
+A tenant row says which executions move to which version. One row in each slice has the progress and the paused
+executions. The current leader drives the migration, and resumes those executions when it ends (`background.py`).
+"""
 
 from __future__ import annotations
 
@@ -30,20 +33,20 @@ from node.features.workflows.migrations.version_diff import MigrationDiff, Versi
 from node.tenants import key_of
 
 migration_held_max: Final = 100
-"""Executions that a migration holds at once; the others run on until it is their turn."""
+"""The most executions that a migration pauses at once. The others keep running until their turn."""
 migrations_running_max: Final = 10
-"""Of a tenant, and one for a workflow; more are refused."""
+"""The most running migrations of a tenant. Each workflow may have one. Further ones are refused."""
 migrations_kept_max: Final = 100
-"""Of a tenant; the oldest that has ended is forgotten."""
+"""The most stored migrations of a tenant. Above it, the oldest finished one is deleted."""
 migration_groups_max: Final = 100
-"""Reasons that a migration counts apart; further ones are counted together."""
+"""The most distinct findings that a migration counts. Further ones share one group."""
 SAMPLE_SIZE: Final = 5
 RUNNING, COMPLETED, STOPPED, DRY_RUN = "running", "completed", "stopped", "dry_run"
 MigrationKey = tuple[str, str]  # (tenant, id)
 
 
 class MigrationFindingGroup(Struct, array_like=True):
-    """Executions of which the same is to be said, and the first of them by id."""
+    """The number of executions with the same finding, and the first few of their IDs."""
 
     finding: MigrationFinding
     count: int
@@ -51,7 +54,7 @@ class MigrationFindingGroup(Struct, array_like=True):
 
 
 class MigrationCounts(Struct, array_like=True):
-    """What has become of executions that had their turn."""
+    """The outcomes of the executions that have been processed."""
 
     moved: int = 0
     ended: int = 0
@@ -64,22 +67,24 @@ class MigrationCounts(Struct, array_like=True):
 
 
 class MigrationProgress(Struct, array_like=True):
-    """Of a migration among the executions of one slice, to which it belongs. They are taken in the order of their
-    numbers: those above `after` have not had their turn."""
+    """A migration's progress in one slice. The row belongs to that slice.
+
+    Executions are processed in order of their numbers. Those above `after` are still pending.
+    """
 
     counted: MigrationCounts
     after: int = 0
-    held: dict[str, float] = {}  # execution -> until when
+    held: dict[str, float] = {}  # The deadline of each paused execution.
 
 
 class Migration(Struct, array_like=True, kw_only=True, frozen=True):
-    """Of executions with numbers `up_to` that one. It belongs to the tenant."""
+    """A migration of executions whose numbers are at most `up_to`. The row belongs to the tenant."""
 
     id: str
     workflow_id: str
     from_version: int | None
     to_version: int
-    executions: list[str] | None  # None: all of that version
+    executions: list[str] | None  # None means all executions of `from_version`.
     resend_unknown: bool
     wait_s: float
     by: str
@@ -89,17 +94,20 @@ class Migration(Struct, array_like=True, kw_only=True, frozen=True):
     status: str = RUNNING
     started_at: float = 0.0
     ended_at: float = 0.0
-    outcome: str = ""  # while it runs: why the leader is to end it
-    counted: MigrationCounts | None = None  # of all slices, once it has ended
+    outcome: str = ""  # If set while running, the leader must end it for this reason.
+    counted: MigrationCounts | None = None  # The totals of all slices, set at the end.
 
 
 class MigrationRows(Rows[MigrationKey, Migration]):
-    """Of all tenants."""
+    """The migrations of all tenants."""
 
     __slots__ = ()
 
     def reset_after_recovery(self) -> None:
-        """Its dead letters may have run since the copy was made, or somebody may have stopped it."""
+        """Mark the running migrations to be stopped, after a restore or recovery.
+
+        Since the backup, their dead letters may have run, or a user may have stopped them.
+        """
         for key in sorted([key for key, row in self.items() if row.status == RUNNING]):
             self[key] = replace(self[key], outcome="the cluster was restored or recovered: migrate again")
 
@@ -117,23 +125,23 @@ PROGRESS: Final = Table(
 
 
 def slice_of(execution_id: str) -> int:
-    """As for the counts of a release."""
+    """Return the slice of an execution, computed as for the counts of a release."""
     return crc32(execution_id.encode()) % SLICES
 
 
 def progress_of(state: State, key: MigrationKey) -> dict[int, MigrationProgress]:
-    """By slice, of those in which it has begun."""
+    """Return the migration's progress in each slice where it has started."""
     rows = PROGRESS.of(state)
     return {at: rows[*key, at] for at in range(SLICES) if (*key, at) in rows}
 
 
 def paused_by(state: State, key: MigrationKey) -> dict[str, float]:
-    """Execution -> until when."""
+    """Return the deadline of each execution that the migration has paused."""
     return {id: until for each in progress_of(state, key).values() for id, until in each.held.items()}
 
 
 def total_counts(state: State, key: MigrationKey) -> MigrationCounts:
-    """The sum of all slices, of a migration that runs."""
+    """Return the counts of a running migration, summed over all slices."""
     total = MigrationCounts()
     for each in progress_of(state, key).values():
         total.moved += each.counted.moved
@@ -145,7 +153,7 @@ def total_counts(state: State, key: MigrationKey) -> MigrationCounts:
 
 
 def count_finding(groups: list[MigrationFindingGroup], finding: MigrationFinding, execution_id: str) -> None:
-    """One more."""
+    """Add an execution to the group for its finding."""
     _add(groups, finding, 1, [execution_id])
 
 
@@ -162,14 +170,14 @@ def _add(
 
 
 def target_of(state: State, tenant: str, migration: Migration) -> bytes | None:
-    """The plan that it leads to; None: the version is gone."""
+    """Return the hash of the target plan, or None if that version was deleted."""
     workflow = state.workflows.get(key_of(tenant, migration.workflow_id))
     version = workflow.find_version(migration.to_version) if workflow is not None else None
     return version.plan if version is not None else None
 
 
 class CreateMigration(Command, frozen=True, tag=320):
-    """A repetition under the same id changes nothing."""
+    """Stores a new migration. Repeating it with the same ID changes nothing."""
 
     feature_level = 10
     tenant: str
@@ -201,7 +209,10 @@ class CreateMigration(Command, frozen=True, tag=320):
 
 
 class EndMigration(Command, frozen=True, tag=321):
-    """What has moved stays where it is, and nothing more moves. `outcome` "": all had their turn."""
+    """Ends a migration, and leaves the moved executions on the new version.
+
+    An empty `outcome` means that all executions were processed.
+    """
 
     feature_level = 10
     tenant: str
@@ -231,7 +242,7 @@ class EndMigration(Command, frozen=True, tag=321):
 
 
 class ClearMigration(InternalCommand, frozen=True, tag=323):
-    """Slices forget a migration that has ended; what it holds goes on as it is."""
+    """Deletes the progress rows of an ended migration, and resumes the executions that it paused."""
 
     feature_level = 10
     tenant: str
@@ -246,7 +257,7 @@ class ClearMigration(InternalCommand, frozen=True, tag=323):
 
 
 class MigrationItem(Struct, frozen=True, array_like=True):
-    """Of one execution. `refusal`: what the leader has against it."""
+    """One execution in a batch. `refusal` is set if the leader has already refused it."""
 
     id: str
     number: int
@@ -255,13 +266,16 @@ class MigrationItem(Struct, frozen=True, array_like=True):
 
 
 class MoveExecutions(InternalCommand, frozen=True, tag=322):
-    """Each moves, is refused, or is held until what runs has ended. A repetition changes nothing."""
+    """Moves, refuses or pauses each execution of a batch. Repeating it changes nothing.
+
+    An execution is paused until its running attempts have ended.
+    """
 
     feature_level = 10
     tenant: str
     id: str
     target: bytes
-    bridges: dict[bytes, MigrationDiff]  # by the plan that they lead from
+    bridges: dict[bytes, MigrationDiff]  # Keyed by source plan.
     turns: list[MigrationItem]
 
     def apply(self, t: Transition) -> None:
@@ -312,7 +326,7 @@ def _migrate_one(
         move_execution(
             t, x, versions, fit, inputs, row.to_version, migration=row.id, by=row.by, reason=row.reason
         )
-        remember_operation(x, row.id)  # a call about it that waits for an agreement is void
+        remember_operation(x, row.id)  # This invalidates pending change requests for the execution.
         progress.counted.moved += 1
         for effect in fit.effects:
             count_finding(progress.counted.effects, effect, x.id)

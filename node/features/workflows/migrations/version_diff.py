@@ -1,5 +1,8 @@
-"""Two versions side by side. The leader compiles both, and says in a `Bridge` what their control plans do not;
-`Versions` is that with both programs, ready to be looked up. Pure."""
+"""Compares the two versions of a migration. This module is pure.
+
+The leader compiles both versions, and puts what their control plans lack in a `MigrationDiff`. `VersionPair` combines
+that with both programs for lookups.
+"""
 
 from __future__ import annotations
 
@@ -15,33 +18,31 @@ from node.language.messages import Edge, StepPolicy
 from node.language.plan import Plan
 
 StepSources = tuple[tuple[str, str | None], ...]
-"""(step, port) of the edges into a step."""
+"""The incoming edges of a step, as (source step, port)."""
 
 
 class PlanPorts(Struct, frozen=True, array_like=True):
-    """By which ports the steps of a plan at language level 2 are fed; None is the unnamed one."""
+    """The ports that feed the steps of a plan in language version 2. None is the default port."""
 
-    of_edges: dict[int, str | None]  # those that a runner tells to be live
-    inside: dict[
-        int, list[str | None]
-    ]  # by step: of the one before it in its segment, unless just the unnamed
+    of_edges: dict[int, str | None]  # For the edges that a runner reports as taken.
+    # By step: the ports of the previous step in its segment. Omitted if that is only the default port.
+    inside: dict[int, list[str | None]]
 
 
 class MigrationDiff(Struct, frozen=True, array_like=True):
-    """From one plan to another."""
+    """The differences between the old plan and the new plan."""
 
-    changed: list[str]  # steps of both with other settings, or another policy
-    rewired: dict[
-        str, tuple[StepSources, StepSources]
-    ]  # those with other edges into them: the old ones, the new ones
+    changed: list[str]  # Steps in both plans whose settings or policy differ.
+    # Steps whose incoming edges differ, as (old, new).
+    rewired: dict[str, tuple[StepSources, StepSources]]
     old_ports: PlanPorts
     new_ports: PlanPorts
-    state_writers: list[int]  # steps of the old plan
-    context_read: list[str]  # names that the new plan reads as `context`; "*": any
+    state_writers: list[int]  # Step numbers of the old plan.
+    context_read: list[str]  # The names that the new plan reads from `context`; "*" means any.
 
 
 def diff_plans(old: Plan, new: Plan) -> MigrationDiff:
-    """Its time grows with the size of both."""
+    """Return the differences between two plans. The run time grows with the size of both."""
     before, after = _step_semantics(old), _step_semantics(new)
     old_sources = {step.id: step.sources for step in old.steps}
     reads = {name for use in new.state_uses for name in use.reads}
@@ -61,11 +62,12 @@ def diff_plans(old: Plan, new: Plan) -> MigrationDiff:
 
 
 def _step_semantics(plan: Plan) -> dict[str, object]:
-    """What each step does; not on which nodes, nor what its box is called."""
+    """Return a comparable value for what each step does, without its node labels and display name."""
     found: dict[str, object] = {}
     for segment in plan.segments:
         for step in [plan.steps[index] for index in segment.steps]:
-            policy = step.step.policy if plan.level == 1 else segment.policy  # that has those of guards
+            # The segment's includes the guards.
+            policy = step.step.policy if plan.level == 1 else segment.policy
             found[step.id] = step_fingerprint(plan, step), replace(policy or StepPolicy(), labels={})
     return found
 
@@ -80,7 +82,7 @@ def _ports(plan: Plan) -> PlanPorts:
 
 
 class IndexedPlan:
-    """One of the two plans."""
+    """One of the two plans, with lookup tables for its steps and segments."""
 
     def __init__(self, program: Program, ports: PlanPorts) -> None:
         self.program, self.ports = program, ports
@@ -90,18 +92,20 @@ class IndexedPlan:
         self.root = [segment for segment in program.segments if not segment.scope]
 
     def first_id(self, segment: int) -> str:
-        """A step that waits is the first of its segment."""
+        """Return the ID of the segment's first step. A waiting step is always first in its segment."""
         return self.ids[self.program.segments[segment].steps[0]]
 
     def edge_key(self, edge: Edge) -> tuple[Any, ...]:
-        """The same in every plan that has it."""
+        """Return a key for the edge that is equal in every plan that contains it."""
         program, source = self.program, edge.source_segment
         how = edge.kind, edge.live_by_default, edge.index in program.segments[source].error_edges
         port = repr(self.ports.of_edges.get(edge.index, 0))
         return program.last_steps[source], self.first_id(edge.target_segment), port, *how
 
     def shape(self, body: int | None) -> list[Any]:
-        """Of a loop's body, without numbers: equal where rounds under way can go on."""
+        """Return the structure of a loop body, without step numbers. If it is equal, running iterations can
+        continue.
+        """
         if body is None:
             return []
         program, plan = self.program, self.program.bodies[body]
@@ -117,7 +121,7 @@ class IndexedPlan:
 
 
 class VersionPair:
-    """Where an execution is, and where it is to go."""
+    """An execution's current version and its target version, with the mappings between them."""
 
     def __init__(self, old: Program, new: Program, diff: MigrationDiff) -> None:
         self.old, self.new = IndexedPlan(old, diff.old_ports), IndexedPlan(new, diff.new_ports)
@@ -126,22 +130,22 @@ class VersionPair:
         self.steps = {
             at: self.new.numbers[id] for at, id in enumerate(self.old.ids) if id in self.new.numbers
         }
-        """Old number -> new number."""
+        """Maps old step numbers to new ones."""
         self._same_bodies: dict[int, bool] = {}
 
     def segment(self, old: int) -> int:
-        """The new one with the first step of this."""
+        """Return the new segment that contains the first step of the old segment."""
         return self.new.segment_of[self.steps[self.old.program.segments[old].steps[0]]]
 
     @cached_property
     def edges(self) -> dict[int, int]:
-        """Old number -> new number, of those that both have."""
+        """Maps old edge numbers to new ones, for the edges in both plans."""
         new = {self.new.edge_key(edge): edge.index for edge in self.new.program.plan.edges}
         old = {edge.index: self.old.edge_key(edge) for edge in self.old.program.plan.edges}
         return {number: new[name] for number, name in old.items() if name in new}
 
     def has_same_body(self, old: int) -> bool:
-        """Of the segment of a loop, or of an approval with reminders, that both have."""
+        """Return whether the body of a loop, or of an approval with reminders, is the same in both plans."""
         if old not in self._same_bodies:
             body = self.old.program.segments[old].body
             inside = () if body is None else self.old.program.steps_in(body)

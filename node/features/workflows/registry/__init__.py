@@ -1,3 +1,6 @@
-"""Registered workflows, versioned by content; and the keys that sign them."""
+"""The workflow registry: definitions that are versioned by content, and the keys that sign them.
+
+Read `api.py` first.
+"""
 
 STABLE_ID = "workflows"

@@ -1,4 +1,4 @@
-"""/v1/workflows: registered definitions, versioned by content."""
+"""Routes for `/v1/workflows`: registered definitions, versioned by content."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ from node.features.workflows.registry.signing_keys import (
 )
 from node.language.analysis.renamer import with_inputs_renamed, with_steps_renamed
 
-__all__ = ["add_key", "list_keys", "remove_key"]  # routes, which are looked for here
+__all__ = ["add_key", "list_keys", "remove_key"]  # Route discovery reads these from this module.
 
 TAG: Final = "workflows"
 TAG_ABOUT: Final = "Registered definitions, versioned by content"
@@ -86,16 +86,18 @@ _EXACT_NUMBER_ENCODER: Final = msgspec_json.Encoder(decimal_format="number")
 
 
 class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/workflows`: `id` names the workflow; without it the id is made from `name`. `if_version`:
-    only while that is the live version, or a newest one that is held or turned back; 0: only a new workflow;
-    `if_hash`: the same by its `hash`; else 409.
+    """A workflow to register. Without `id`, the ID is derived from `name`.
 
-    `live` moves to the version, for `reason`, unless `hold` is set or the version was turned back. `check_callers`: 409
-    where that breaks callers. `from_file`: it becomes the `applied_version`.
+    With `if_version`, the request gets 409 unless that version is live, or is the newest and is staged or rolled back.
+    0 allows only a new workflow. `if_hash` is the same check by `hash`.
 
-    A signed workflow comes as `file`, its very bytes in base64, JSON or YAML, with `signatures` as `ssh-keygen -Y sign
-    -n thaiyyal-workflow` writes them. Its id is the `workflow_id` in it. `id`, `workflow` and `signers` may be left out
-    then, and else have to be what the node finds."""
+    The `live` label moves to the version, with `reason`, unless `hold` is set or the version was rolled back. With
+    `check_callers`, a move that breaks callers gets 409. `from_file` makes the version the `applied_version`.
+
+    To register a signed workflow, send the exact bytes of its JSON or YAML file as base64 in `file`, and the output of
+    `ssh-keygen -Y sign -n thaiyyal-workflow` in `signatures`. The ID is the file's `workflow_id`. `id`, `workflow` and
+    `signers` are then optional, and must match the file if they are given.
+    """
 
     workflow: WorkflowObject = msgspec.field(default_factory=Raw)
     id: WorkflowId | None = None
@@ -115,7 +117,7 @@ class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RenameBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/workflows:rename-steps`: new ids of steps, and new names of inputs, by their old ones."""
+    """The steps and inputs to rename in a definition. Both maps go from the old name to the new one."""
 
     workflow: WorkflowObject
     steps: dict[str, Annotated[str, Meta(min_length=1, max_length=200)]] = {}
@@ -132,7 +134,7 @@ class RenameBody(Struct, frozen=True, forbid_unknown_fields=True):
     resource=CHECKED_ON_LOOKUP,
 )
 async def register(call: Call) -> AnyReply:
-    """Register a workflow; 201 with a new version, 200 when this meaning has one."""
+    """Register a workflow. Returns 201 for a new version, or 200 if an equivalent version exists."""
     fields = await call.read(RegisterBody)
     fields = (
         await _resolve_signed(call, fields) if fields.file or fields.signatures else _resolve_unsigned(fields)
@@ -163,9 +165,10 @@ async def register(call: Call) -> AnyReply:
     except AgreementNeeded:
         if fields.if_version is not None or fields.if_hash is not None:
             await _check_preconditions(call, workflow_id, fields)
-        if fields.signatures:  # those who are asked see what the file says, and who has signed it
+        if fields.signatures:  # Show approvers the file's content and its signers.
             call.request.taken = msgspec_json.encode(fields)
-        if call.node.level() < LABELS_LEVEL and call.request.taken:  # an earlier leader may carry it out
+        # A leader on an older release may execute it.
+        if call.node.level() < LABELS_LEVEL and call.request.taken:
             body_fields = msgspec_json.decode(call.request.taken, type=dict[str, Raw])
             if not body_fields.keys().isdisjoint(RegistrationOptions.__struct_fields__):
                 known = {
@@ -183,7 +186,7 @@ async def register(call: Call) -> AnyReply:
 
 
 def _resolve_unsigned(fields: RegisterBody) -> RegisterBody:
-    """With its id. Raises ApiError."""
+    """Validate an unsigned request, and return it with its ID filled in. Raises `ApiError`."""
     if not fields.workflow:
         raise _missing("workflow", "is required")
     if fields.signers:
@@ -195,7 +198,10 @@ def _resolve_unsigned(fields: RegisterBody) -> RegisterBody:
 
 
 async def _resolve_signed(call: Call, fields: RegisterBody) -> RegisterBody:
-    """With the id and the workflow that its file has, and who has signed that. Raises ApiError, RequestInvalid."""
+    """Verify a signed request, and return it with the file's ID, workflow and signers filled in.
+
+    Raises `ApiError` or `RequestInvalid`.
+    """
     if not fields.file:
         raise _missing("file", "signatures are of the very bytes of a file: send these, in base64")
     if not fields.signatures:
@@ -218,7 +224,7 @@ def _missing(path: str, message: str) -> ApiError:
 
 
 async def _check_preconditions(call: Call, workflow_id: str, fields: RegisterBody) -> None:
-    """Nobody is asked to agree to what will be refused. Raises Conflict."""
+    """Raise `Conflict` if `if_version` or `if_hash` is outdated, so that nobody approves a request that will fail."""
     with acting_as(replace(call.caller, agreed=(DRY_RUN,), signers=fields.signers)):
         try:
             views = [await call.call_leader(GetWorkflow(workflow_id))]
@@ -252,7 +258,7 @@ async def _latest_version(call: Call, workflow_id: str) -> int:
     is_region_local=True,
 )
 async def list_workflows(call: Call) -> AnyReply:
-    """The live version of each registered workflow; of one without, the newest."""
+    """List the registered workflows, each at its live version, or at its newest if none is live."""
     query = call.query()
     limit = query.integer("limit", 100)
     views, cursor = await call.call_leader(ListWorkflows(limit=limit, cursor=query.get("cursor")))
@@ -270,7 +276,7 @@ async def list_workflows(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def get_workflow(call: Call) -> AnyReply:
-    """A registered workflow with its payload; `id` may be `ID@VERSION` or `ID@LABEL`."""
+    """Get a registered workflow with its definition. `id` may be `ID@VERSION` or `ID@LABEL`."""
     id, pin = workflow_reference_of(call)
     await call.check(Permission.WORKFLOWS, PolicyResource("Workflow", id))
     view = await call.call_leader(GetWorkflow(id, pin))
@@ -291,9 +297,9 @@ async def get_workflow(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def versions(call: Call) -> AnyReply:
-    """Versions of a workflow, newest first.
+    """List the versions of a workflow, newest first.
 
-    Without payloads; `?before=` continues.
+    Definitions are not included. Use `?before=` to get the next page.
     """
     query = call.query()
     limit = query.integer("limit", 20)
@@ -333,7 +339,7 @@ async def delete(call: Call) -> AnyReply:
     problems=(400, 408, 413, 415, 429),
 )
 async def rename_steps(call: Call) -> AnyReply:
-    """Other ids for steps of a payload, or names for its inputs, also in its expressions; nothing is stored."""
+    """Rename steps or inputs in a definition and in its expressions. Nothing is stored."""
     fields = await call.read(RenameBody)
     if not fields.steps and not fields.inputs:
         raise invalid_value("steps", "give new names by their old ones, here or in `inputs`")
@@ -343,7 +349,7 @@ async def rename_steps(call: Call) -> AnyReply:
 
 
 def _rename_in_payload(payload: bytes, names: dict[str, str], inputs: dict[str, str]) -> bytes:
-    """The answer of the rename route. Numbers are in it as they were written. Raises ApiError."""
+    """Return the response body of the rename route, with numbers exactly as written. Raises `ApiError`."""
     text = without_lone_surrogates(payload)
     try:
         tree = json.loads(text, parse_float=Decimal, parse_int=Decimal)
@@ -374,7 +380,7 @@ def _rename_in_payload(payload: bytes, names: dict[str, str], inputs: dict[str, 
 
 
 def _id_from(name: str) -> str:
-    """A name as an id: letters, digits, `-._~:`; the rest becomes single dashes."""
+    """Derive an ID from a name. Characters other than letters, digits and `._~:` become single dashes."""
     return re.sub(r"[^A-Za-z0-9._~:]+", "-", name).strip("-")[:200].lower()
 
 
@@ -382,7 +388,7 @@ def _payload_id(payload: bytes) -> str:
     try:
         return msgspec_json.decode(payload, type=_PayloadHead).workflow_id
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return ""  # register_workflow says what is wrong with it
+        return ""  # `register_workflow` reports the error.
 
 
 class _PayloadHead(Struct):

@@ -1,4 +1,7 @@
-"""What nodes ask the leader about versions, signing keys and signed files. It checks signatures by its keys."""
+"""Leader queries and mutations for versions, signing keys and signed files.
+
+The leader verifies signatures against its own copy of the keys.
+"""
 
 from __future__ import annotations
 
@@ -31,11 +34,14 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 signatures_max: Final = 16
-"""Of one file."""
+"""The most signatures of one file."""
 
 
 class GetVersionUpTo(Query[WorkflowView], frozen=True):
-    """The highest that is not above this number: from feature level 10 on numbers have gaps. Raises NotFound."""
+    """Returns the highest version up to this number. Raises `NotFound`.
+
+    From feature level 10 on, version numbers can have gaps.
+    """
 
     method = "engine.version_up_to"
     asked_by = "any node"
@@ -48,14 +54,14 @@ class GetVersionUpTo(Query[WorkflowView], frozen=True):
 
 
 class SigningKeyView(Struct, frozen=True, array_like=True):
-    """A key, and whose it is."""
+    """A signing key and the name of its owner."""
 
     name: str
     key: SigningKey
 
 
 class ListSigningKeys(Query[list[SigningKeyView]], frozen=True, tag=1):
-    """Of a tenant, by name."""
+    """Returns a tenant's signing keys, sorted by name."""
 
     method = "engine.signers"
     asked_by = "any node"
@@ -66,7 +72,7 @@ class ListSigningKeys(Query[list[SigningKeyView]], frozen=True, tag=1):
 
 
 class AddSigningKeyMutation(Mutation[SigningKeyView], frozen=True, tag=173):
-    """Raises Conflict, Overloaded, AgreementNeeded."""
+    """Adds a signing key. Raises `Conflict`, `Overloaded` or `AgreementNeeded`."""
 
     asked_by = "any node"
     tenant: str
@@ -76,7 +82,7 @@ class AddSigningKeyMutation(Mutation[SigningKeyView], frozen=True, tag=173):
     comment: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> SigningKeyView:
-        leader.check_level(state.AddSigningKey.feature_level)  # before anybody is asked to agree
+        leader.check_level(state.AddSigningKey.feature_level)  # Check before requesting approval.
         leader.authorizer.check(TENANT)
         _check_approved(leader)
         command = state.AddSigningKey(
@@ -86,8 +92,11 @@ class AddSigningKeyMutation(Mutation[SigningKeyView], frozen=True, tag=173):
 
 
 def _check_approved(leader: Coordinator) -> None:
-    """A key is a way past the rules that ask for signers. Where these ask for an agreement otherwise, it takes that
-    agreement; and it outlasts a role that was given for a time, as a permit does."""
+    """Require the approvals that a new key would let its owner bypass.
+
+    If a policy waives approval for signed workflows, adding a key needs that approval. A caller with a temporary grant
+    needs approval too, because the key outlasts the grant, as a permit does.
+    """
     caller = current_caller()
     if caller is None or caller.method == RECOVERY:
         return
@@ -100,7 +109,7 @@ def _check_approved(leader: Coordinator) -> None:
 
 
 class RemoveSigningKeyMutation(Mutation[None], frozen=True, tag=174):
-    """`fingerprint` "": all keys of this name. Raises NotFound."""
+    """Removes a key, or all keys of the name if `fingerprint` is empty. Raises `NotFound`."""
 
     asked_by = "any node"
     tenant: str
@@ -116,7 +125,7 @@ class RemoveSigningKeyMutation(Mutation[None], frozen=True, tag=174):
 
 
 class VerifySignatures(Query[tuple[str, ...]], frozen=True, tag=2):
-    """Their names. Raises RequestInvalid unless every signature counts."""
+    """Returns the names of a file's signers. Raises `RequestInvalid` unless every signature is valid."""
 
     method = "engine.signers"
     asked_by = "any node"
@@ -128,7 +137,10 @@ class VerifySignatures(Query[tuple[str, ...]], frozen=True, tag=2):
 
 
 class RegisterSigned(Mutation[WorkflowView], frozen=True, tag=175):
-    """As RegisterWorkflow. Id, definition and signers are what the leader itself finds in file and signatures."""
+    """Registers a signed workflow, like `RegisterWorkflow`.
+
+    The leader derives the ID, definition and signers from the file and its signatures.
+    """
 
     feature_level = 7
     asked_by = "any node"
@@ -188,7 +200,7 @@ async def _signers_of(leader: Coordinator, file: bytes, texts: Sequence[str]) ->
 
 
 def _parse_signatures(texts: Sequence[str]) -> list[tuple[str, SshSignature]]:
-    """Each with its place in the body."""
+    """Return each signature with its path in the request body."""
     found: list[tuple[str, SshSignature]] = []
     for index, text in enumerate(texts):
         path = f"signatures[{index}]"
@@ -204,7 +216,7 @@ def _parse_signatures(texts: Sequence[str]) -> list[tuple[str, SshSignature]]:
 
 
 def _unknown_key_message(leader: Coordinator, tenant: str, key_fingerprint: str) -> str:
-    """What another tenant has is told only to those who could look there."""
+    """Explain that a key is unknown. Another tenant's key is named only to callers with access to that tenant."""
     caller = current_caller()
     if caller is not None and caller.everywhere:
         for (other, name), signer in SIGNERS.of(leader.state).items():

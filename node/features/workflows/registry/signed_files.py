@@ -1,6 +1,6 @@
-"""A signed file: the workflow that its bytes mean, and what may have happened to it where a signature does not fit.
+"""Parses signed workflow files, and explains why a signature does not match.
 
-Pure, and long for big files: call it in a thread.
+These functions are pure but slow for large files, so call them in a thread.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from node.language.loading.source import SourceInvalid, WorkflowSource, decode_t
 
 
 class SignedWorkflow(NamedTuple):
-    """What a file says. `payload`: as JSON."""
+    """The workflow in a signed file. `payload` is JSON."""
 
     workflow_id: str
     payload: bytes
 
 
 def parse_signed_file(file: bytes) -> SignedWorkflow:
-    """By its bytes alone: its name is not signed. Raises RequestInvalid."""
+    """Parse a file from its bytes alone, because its name is not signed. Raises `RequestInvalid`."""
     try:
         source = _source_of(decode_text(file))
     except SourceInvalid as error:
@@ -55,7 +55,7 @@ def _source_of(text: str) -> WorkflowSource:
         return read_source(text)
     except SourceInvalid:
         if text.lstrip().startswith("{"):
-            with suppress(SourceInvalid):  # YAML may begin so, too
+            with suppress(SourceInvalid):  # YAML can also start with a brace.
                 return read_source(text, "yaml")
         raise
 
@@ -65,7 +65,7 @@ def _invalid(message: str) -> RequestInvalid:
 
 
 def explain_mismatch(file: bytes, signature: SshSignature) -> str:
-    """Of a file that a signature does not fit: what git, an editor or a shell has done to it; "": something else."""
+    """Return how git, an editor or a shell changed the file after signing, or an empty string if unknown."""
     return next(
         (
             " and ".join(changes)

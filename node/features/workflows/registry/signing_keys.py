@@ -1,4 +1,4 @@
-"""/v1/access/keys: whose SSH keys sign the workflows of a tenant."""
+"""Routes for `/v1/access/keys`: the SSH keys that may sign a tenant's workflows."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ _FINGERPRINT: Final = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")
 
 
 class KeyBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/access/keys/{name}`. `key`: a public key of SSH, as its `.pub` file has it."""
+    """A signing key to add. `key` is an SSH public key, in the format of a `.pub` file."""
 
     key: Annotated[str, Meta(max_length=16_384)]
 
 
 def check_level(call: Call) -> None:
-    """An earlier leader would not know what it is asked. Raises Conflict."""
+    """Raise `Conflict` if the feature level is too low, because an older leader does not know these requests."""
     if call.node.level() < LEVEL:
         raise Conflict(
             f"signed workflows need feature level {LEVEL} of the cluster: upgrade the nodes that `status` names first"
@@ -54,7 +54,7 @@ def check_level(call: Call) -> None:
     is_dry_run=True,
 )
 async def list_keys(call: Call) -> AnyReply:
-    """The keys whose signatures of workflows count in the tenant."""
+    """List the keys that may sign the tenant's workflows."""
     call.query()
     found = await call.call_leader(ListSigningKeys(call.caller.tenant)) if call.node.level() >= LEVEL else []
     return Reply(as_json({"keys": [_object(view) for view in found]}))
@@ -72,8 +72,9 @@ async def list_keys(call: Call) -> AnyReply:
     row="signers name",
 )
 async def add_key(call: Call) -> AnyReply:
-    """Say whose key this is: `context.signers` of rules has this name for what it has signed."""
-    with suppress(AgreementNeeded):  # a call that waits is kept and shown: it must not be a private key
+    """Add a signing key. Policies see its name in `context.signers` for the workflows that it signs."""
+    # Validate before approval: a change request is stored and shown, so it must not contain a private key.
+    with suppress(AgreementNeeded):
         await call.check(Permission.ACCESS, TENANT)
     name, fields = _name(call), await call.read(KeyBody)
     try:
@@ -98,7 +99,7 @@ async def add_key(call: Call) -> AnyReply:
     row="signers name",
 )
 async def remove_key(call: Call) -> AnyReply:
-    """Let signatures by a key count no more; versions that are registered stay."""
+    """Remove a signing key. Versions that are already registered are not affected."""
     chosen = call.query().get("fingerprint")
     if chosen is not None and not _FINGERPRINT.fullmatch(chosen):
         raise invalid_query("fingerprint", "must be SHA256: and 43 characters, with + written as %2B")

@@ -1,4 +1,7 @@
-"""Whose keys these are. A key has one name in a tenant; a name may have several keys, so that one can be replaced."""
+"""The replicated table of signing keys, and its commands.
+
+A key has one name within a tenant. A name may have several keys, so that keys can be rotated.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from node.coordinator.state.tables import Rows, Table
 
 
 class SigningKey(Struct, array_like=True, frozen=True, gc=False):
-    """A public key. A signature brings the key itself, so its fingerprint is all that is kept."""
+    """A public key. Only its fingerprint is stored, because each signature contains the key."""
 
     fingerprint: str
     key_type: str
@@ -23,7 +26,7 @@ class SigningKey(Struct, array_like=True, frozen=True, gc=False):
 
 
 class Signer(Struct, array_like=True, frozen=True):
-    """Somebody whom rules may name in `context.signers`. It belongs to a tenant."""
+    """A key owner that policies can refer to in `context.signers`. The row belongs to a tenant."""
 
     keys: tuple[SigningKey, ...]
     revision: int
@@ -31,12 +34,12 @@ class Signer(Struct, array_like=True, frozen=True):
 
 
 class Signers(Rows[tuple[str, str], Signer]):
-    """By (tenant, name)."""
+    """All signers, keyed by (tenant, name)."""
 
     __slots__ = ()
 
     def of_tenant(self, tenant: str) -> list[tuple[str, SigningKey]]:
-        """(name, key), by name; the older keys of one first."""
+        """Return the tenant's (name, key) pairs, sorted by name and then oldest first."""
         names = sorted(name for owner, name in self if owner == tenant)
         return [(name, key) for name in names for key in self[tenant, name].keys]
 
@@ -45,7 +48,7 @@ SIGNERS: Final = Table("signers", "tenant TEXT, name TEXT, row BLOB", Signers, h
 
 
 class AddSigningKey(Command, frozen=True, tag=173):
-    """Say whose key this is. Said again, it changes nothing."""
+    """Adds a key under a signer's name. Repeating it changes nothing."""
 
     feature_level = 7
     tenant: str
@@ -82,7 +85,7 @@ class AddSigningKey(Command, frozen=True, tag=173):
 
 
 class RemoveSigningKey(Command, frozen=True, tag=174):
-    """What it signs counts no more; what was registered stays. `fingerprint` "": all keys of this name."""
+    """Removes a key, or all keys of the name if `fingerprint` is empty. Registered versions are not affected."""
 
     feature_level = 7
     tenant: str

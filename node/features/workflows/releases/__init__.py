@@ -1,1 +1,4 @@
-"""Labels of workflows, releases that are judged step by step, and the way back."""
+"""Workflow labels, canary releases and rollbacks.
+
+Read `api.py` first. `background.py` runs the canary analysis on the leader.
+"""

@@ -1,4 +1,4 @@
-"""/v1/workflows/{id}/…: labels, releases, rollbacks."""
+"""Routes for the labels, releases and rollbacks under `/v1/workflows/{id}`."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from node.features.workflows.releases.render import SCHEMAS, labels_object
 from node.language.policies.placement import to_policy_fields
 from thaiyyal.api.workflows.names import LABEL_PATTERN, LABEL_RULE, LIVE
 
-__all__ = ["SCHEMAS"]  # which is looked for here
+__all__ = ["SCHEMAS"]  # Route discovery reads `SCHEMAS` from this module.
 
 TAG: Final = "releases"
 TAG_ABOUT: Final = "Which version of a workflow starts: labels, releases step by step, rollbacks"
@@ -50,16 +50,19 @@ class _MoveBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class LabelBody(_MoveBody, frozen=True):
-    """`PUT /v1/workflows/{id}/labels/{label}`. `force`: also where callers break."""
+    """The version for a label. With `force`, the label moves even if that breaks callers."""
 
     version: VersionOrLabel
     force: bool = False
 
 
 class ReleaseBody(_MoveBody, frozen=True):
-    """`POST /v1/workflows/{id}/release`. `steps`: shares of the starts in percent, rising; 100 follows the last. Each
-    lasts `every_s` at least, and until `min` executions of the version are judged. `by_key`: an input that shares are
-    drawn from, as `inputs.customer`. `force`: also where callers break."""
+    """The settings of a release.
+
+    `steps` lists increasing percentages of the starts; 100 follows the last. Each stage lasts at least `every_s`
+    seconds, and until `min` executions of the version have been evaluated. `by_key` names an input, such as
+    `inputs.customer`, whose value decides which version a start gets. `force` releases even if that breaks callers.
+    """
 
     version: VersionOrLabel
     label: LabelName = LIVE
@@ -71,19 +74,23 @@ class ReleaseBody(_MoveBody, frozen=True):
 
 
 class SteerBody(_MoveBody, frozen=True):
-    """`if_move`: go on only while the label has no move with a higher `number`."""
+    """Options for pausing or advancing a release. With `if_move`, it advances only if the label has no move with a
+    higher `number`.
+    """
 
     if_move: PreconditionNumber | None = None
 
 
 class RollbackBody(_MoveBody, frozen=True):
-    """`POST /v1/workflows/{id}/rollback`."""
+    """The label to roll back, which is `live` by default."""
 
     label: LabelName = LIVE
 
 
 class CompatibilityBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """One of `workflow` (a payload) and `version`, in the place of `against`; that is `live` when absent."""
+    """The definitions to compare. Give either `workflow` (a definition) or `version`. It is checked as a replacement
+    for `against`, which is `live` by default.
+    """
 
     workflow: WorkflowObject = msgspec.field(default_factory=Raw)
     version: VersionOrLabel | None = None
@@ -100,7 +107,7 @@ class CompatibilityBody(Struct, frozen=True, forbid_unknown_fields=True):
     is_region_local=True,
 )
 async def get_labels(call: Call) -> AnyReply:
-    """Where the labels of a workflow point, each move with who and why, and its release."""
+    """Get a workflow's labels, the history of their moves, and its release."""
     return _reply(await call.call_leader(q.GetLabels(_id(call))))
 
 
@@ -114,7 +121,7 @@ async def get_labels(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def put_label(call: Call) -> AnyReply:
-    """Point a label of one's own to a version."""
+    """Point a custom label to a version."""
     fields = await call.read(LabelBody)
     request = _move_request(call, _custom_label(call), fields)
     return _reply(
@@ -138,7 +145,7 @@ async def put_label(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def delete_label(call: Call) -> AnyReply:
-    """Delete a label of one's own."""
+    """Delete a custom label."""
     parameters = call.query()
     fields = _MoveBody(
         reason=parameters.get("reason", ""), if_version=parameters.integer("if_version", 0) or None
@@ -163,7 +170,7 @@ async def delete_label(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def release(call: Call) -> AnyReply:
-    """Move `live` to a version, step by step or at once; it turns back by itself when that is worse."""
+    """Move `live` to a version, at once or as a canary release that rolls back if the version is worse."""
     fields = await call.read(ReleaseBody)
     request = _move_request(call, fields.label, fields)
     terms = parse_canary_options(fields.steps, fields.every_s, fields.min, fields.by_key)
@@ -187,7 +194,7 @@ async def release(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def hold(call: Call) -> AnyReply:
-    """Keep a release at its share; it still turns back by itself."""
+    """Pause a release at its current share. It can still roll back automatically."""
     return await _steer(call, hold=True)
 
 
@@ -202,7 +209,7 @@ async def hold(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def advance_release(call: Call) -> AnyReply:
-    """Let a held release run again; one that runs takes its next step, or ends, without waiting."""
+    """Resume a paused release, or advance a running release to its next stage or its end immediately."""
     return await _steer(call, hold=False)
 
 
@@ -228,9 +235,9 @@ async def _steer(call: Call, *, hold: bool) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
 )
 async def rollback(call: Call) -> AnyReply:
-    """Point `live` to where it was before, also in the middle of a release.
+    """Point `live` to its previous version, even during a release.
 
-    Executions under way keep their version.
+    Running executions keep their version.
     """
     fields = await call.read(RollbackBody)
     return _reply(
@@ -250,7 +257,7 @@ async def rollback(call: Call) -> AnyReply:
     is_region_local=True,
 )
 async def get_use(call: Call) -> AnyReply:
-    """Live executions by version, and the node labels that are still needed."""
+    """Count the running executions of each version, and list the node labels that are still needed."""
     use = await call.call_leader(q.GetVersionUsage(_id(call)))
     versions = [
         {"version": version, "executions": count} for version, count in sorted(use.executions.items())
@@ -275,7 +282,7 @@ async def get_use(call: Call) -> AnyReply:
     resource="Workflow id",
 )
 async def check_compatibility(call: Call) -> AnyReply:
-    """Inputs that another definition requires or has no more, and the callers that it breaks; nothing is stored."""
+    """Check which inputs a definition newly requires or removes, and which callers break. Nothing is stored."""
     fields = await call.read(CompatibilityBody)
     if bool(fields.workflow) == (fields.version is not None):
         raise invalid_value("workflow", "give either `workflow` (a payload) or `version` (a registered one)")

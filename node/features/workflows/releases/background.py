@@ -1,4 +1,7 @@
-"""The leader looks at each release once a second. It decides by the state alone, so a new leader decides the same."""
+"""Runs the canary analysis of each release on the leader, once a second.
+
+Decisions depend only on the state, so a new leader makes the same ones.
+"""
 
 from __future__ import annotations
 
@@ -28,8 +31,8 @@ from node.tenants import name_of
 
 log: Final = logging.getLogger(__name__)
 
-_ROWS_PER_COMMAND: Final = 1000  # of one command: a few milliseconds of `apply`
-_RELEASES_AT_ONCE: Final = 20  # their commands share entries of the log
+_ROWS_PER_COMMAND: Final = 1000  # A few milliseconds of `apply`.
+_RELEASES_AT_ONCE: Final = 20  # Their commands share log entries.
 SCANNED_PER_S: Final = 5000
 """The rate at which the long-waiting executions of one release are checked for slowness, on average."""
 
@@ -38,20 +41,20 @@ ScanTimes = dict[tuple[str, int], float]
 
 
 class CanaryAnalysisService(BackgroundService):
-    """Of one node."""
+    """Checks the running releases while this node is the leader."""
 
     skip_on_witness = True
 
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """See Part."""
+        """Create the service for a node."""
         return cls(node.coordinator)
 
     def __init__(self, coordinator: Coordinator | None) -> None:
         self._coordinator = coordinator
 
     async def run(self) -> None:
-        """See Part."""
+        """Check the releases once a second until cancelled."""
         next_scans: ScanTimes = {}
         while self._coordinator is not None:
             await self._coordinator.wait_leading()
@@ -61,7 +64,7 @@ class CanaryAnalysisService(BackgroundService):
 
 
 async def check_releases(leader: Coordinator, next_scans: ScanTimes | None = None) -> None:
-    """At all releases. What cannot be proposed, the next look does, or the next leader."""
+    """Check all running releases. If a proposal fails, the next check or the next leader repeats it."""
     next_scans = {} if next_scans is None else next_scans
     keys = sorted(leader.state.workflows.releasing)
     for first in range(0, len(keys), _RELEASES_AT_ONCE):

@@ -1,4 +1,4 @@
-"""What nodes ask the leader about labels and releases."""
+"""Leader queries and mutations for labels and releases."""
 
 from __future__ import annotations
 
@@ -29,7 +29,10 @@ if TYPE_CHECKING:
 
 
 class ReleaseView(Struct, frozen=True, array_like=True):
-    """`old` is what the new version is compared with; `earlier` of its judged ones are from before the release."""
+    """A release and the counts of both versions.
+
+    `old` is the baseline. `earlier` is how many of its evaluated executions are from before the release.
+    """
 
     release: CanaryRelease
     old: OutcomeTally
@@ -39,7 +42,7 @@ class ReleaseView(Struct, frozen=True, array_like=True):
 
 
 class LabelsView(Struct, frozen=True, array_like=True):
-    """The labels of a workflow, and how they came there. `compatibility`: of a move that was just made."""
+    """A workflow's labels and their history. `compatibility` is set for a move that was just made."""
 
     id: str
     newest: int
@@ -50,7 +53,7 @@ class LabelsView(Struct, frozen=True, array_like=True):
 
 
 class GetLabels(Query[LabelsView], frozen=True, tag=1):
-    """Raises NotFound."""
+    """Returns the labels of a workflow. Raises `NotFound`."""
 
     method = "engine.releases"
     asked_by = "any node"
@@ -63,7 +66,7 @@ class GetLabels(Query[LabelsView], frozen=True, tag=1):
 
 
 class GetVersionUsage(Query[WorkflowNodeUsage], frozen=True, tag=2):
-    """Raises NotFound."""
+    """Returns the versions and node labels that a workflow still uses. Raises `NotFound`."""
 
     method = "engine.releases"
     asked_by = "any node"
@@ -76,8 +79,10 @@ class GetVersionUsage(Query[WorkflowNodeUsage], frozen=True, tag=2):
 
 
 class GetCompatibility(Query[Compatibility], frozen=True, tag=3):
-    """Of `payload`, or else of `version`, in the place of `against`. Callers are those of that label; for a number
-    those of `live`. Raises NotFound."""
+    """Checks `payload`, or else `version`, as a replacement for `against`. Raises `NotFound`.
+
+    It checks the callers of the label `against`, or those of `live` if `against` is a number.
+    """
 
     method = "engine.releases"
     asked_by = "any node"
@@ -97,7 +102,10 @@ class GetCompatibility(Query[Compatibility], frozen=True, tag=3):
 
 
 class SetLabelMutation(Mutation[LabelsView], frozen=True, tag=301):
-    """`version` 0: it goes. Raises NotFound, Conflict, and without `force` RequestInvalid where callers break."""
+    """Moves a label, or deletes it if `version` is 0.
+
+    Raises `NotFound`, `Conflict`, or `RequestInvalid` if callers would break and `force` is not set.
+    """
 
     asked_by = "any node"
     asked: LabelMoveRequest
@@ -114,7 +122,7 @@ class SetLabelMutation(Mutation[LabelsView], frozen=True, tag=301):
 
 
 class StartReleaseMutation(Mutation[LabelsView], frozen=True, tag=302):
-    """Raises as SetLabel."""
+    """Starts a release. It raises the same errors as `SetLabelMutation`."""
 
     asked_by = "any node"
     asked: LabelMoveRequest
@@ -135,7 +143,7 @@ class StartReleaseMutation(Mutation[LabelsView], frozen=True, tag=302):
 
 
 class SteerReleaseMutation(Mutation[LabelsView], frozen=True, tag=303):
-    """Whichever label it is of. Raises NotFound, Conflict."""
+    """Pauses or advances the running release, whichever label it moves. Raises `NotFound` or `Conflict`."""
 
     asked_by = "any node"
     asked: LabelMoveRequest
@@ -158,7 +166,7 @@ class SteerReleaseMutation(Mutation[LabelsView], frozen=True, tag=303):
 
 
 class RollBackMutation(Mutation[LabelsView], frozen=True, tag=304):
-    """Neither callers nor nodes keep it back. Raises NotFound, Conflict."""
+    """Rolls a label back, without checking callers or nodes. Raises `NotFound` or `Conflict`."""
 
     asked_by = "any node"
     asked: LabelMoveRequest

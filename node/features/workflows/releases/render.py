@@ -1,4 +1,4 @@
-"""Labels and releases as JSON, and the schemas of that."""
+"""Renders labels and releases as JSON, and defines their OpenAPI schemas."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from thaiyyal.api.workflows.names import LIVE
 
 
 def labels_object(view: LabelsView) -> dict[str, Any]:
-    """`WorkflowLabels`."""
+    """Return the JSON for the "WorkflowLabels" schema."""
     names = sorted(view.labels, key=lambda name: (name != LIVE, name))
     document = {
         "id": view.id,

@@ -1,3 +1,6 @@
-"""Checks of a workflow before it is used: by itself, and as the cluster would start it."""
+"""Validation of a workflow before use: its definition, and whether this cluster could run it.
+
+Read `api.py` first, and then `preflight.py`.
+"""
 
 STABLE_ID = "checks"

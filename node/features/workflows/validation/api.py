@@ -1,4 +1,4 @@
-"""/v1/workflows:validate: the check of a definition before it is used."""
+"""The route `/v1/workflows:validate`, which checks a definition before it is used."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from node.language.packages.pins import versions_of
 
 TAG: Final = "workflows"
 
-# The registered one, and what was in use before it was.
+# The registered media type for YAML, and its older unofficial names.
 _YAML_TYPES: Final = frozenset(("application/yaml", "application/x-yaml", "text/yaml", "text/x-yaml"))
 
 
 class ValidateBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/workflows:validate`."""
+    """The definition to validate. With `cluster`, it is also checked against the current cluster."""
 
     workflow: WorkflowObject
     cluster: bool = False
@@ -47,10 +47,10 @@ class ValidateBody(Struct, frozen=True, forbid_unknown_fields=True):
     problems=(400, 408, 413, 415, 429),
 )
 async def validate(call: Call) -> AnyReply:
-    """Every problem of a payload, with its place.
+    """Validate a definition, and list every problem with its location.
 
-    A body of YAML is the workflow itself: the answer has it as JSON too. With `cluster` it also says what keeps this
-    cluster from running it at present, for this caller.
+    A YAML body is treated as the workflow itself, and the response includes it as JSON. With `cluster`, the response
+    also lists what currently prevents this cluster from running it for the caller.
     """
     kind = call.request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
     check = partial(call.node.check, packages=await call.node.catalog.shelf())
@@ -82,7 +82,10 @@ def _finding_object(found: ValidationFinding) -> dict[str, Any]:
 
 
 def _validate_yaml(body: bytes, check: Callable[[bytes], CheckReport]) -> dict[str, Any]:
-    """As `report_object`, with the lines and columns of the text, and with `workflow`: null when it is no YAML."""
+    """Return the report for a YAML text, with lines and columns.
+
+    The report also has `workflow`, which is null if the text is not valid YAML.
+    """
     try:
         source = read_source(decode_text(body), "yaml")
     except SourceInvalid as error:
@@ -105,7 +108,7 @@ def _location_object(location: TextPosition | None) -> dict[str, int | None]:
 
 
 def report_object(report: CheckReport) -> dict[str, Any]:
-    """The answer of the validate route."""
+    """Return the response body of the validate route."""
     pins = report.plan.definition.packages if report.plan is not None else ()
     return {
         "valid": report.valid,

@@ -1,7 +1,7 @@
-"""Faults for an editor: each at the innermost field and character that it is about, and as many at once as can be told.
+"""Locates validation errors at the exact field and character for editors, and finds as many as possible.
 
-The loader names a step's field, and stops before the graph when a step is wrong. Programs know its paths and texts, so
-they stay; this looks again where it has found something.
+The loader names only a step's field, and does not check the graph if a step is invalid. Clients depend on its paths and
+messages, so this module refines them afterwards.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ _NAMED: Final = re.compile(r"(?:node|secrets)\.[^\s:,]+")
 
 @dataclass(frozen=True, slots=True)
 class ValidationFinding:
-    """`advice`: what to do, as a sentence. `position`: in the text at `path`, in code points from 0."""
+    """A validation problem and its location.
+
+    `advice` is a sentence that says what to do. `position` is a zero-based code point offset in the string at `path`.
+    """
 
     path: str
     message: str
@@ -36,7 +39,7 @@ class ValidationFinding:
 
 
 def texts_in(path: str, value: Any) -> Iterator[tuple[str, str]]:
-    """Each text of a value, with its path."""
+    """Yield every string in a value, with its path."""
     if type(value) is str:
         yield path, value
     elif isinstance(value, list):
@@ -48,7 +51,9 @@ def texts_in(path: str, value: Any) -> Iterator[tuple[str, str]]:
 
 
 def locate_name(finding: ValidationFinding, data: Any, name: str) -> ValidationFinding:
-    """A finding about a step's `data`, at the first text there that has a name such as `secrets.TOKEN`."""
+    """Return the finding, located at the first use of a name such as `secrets.TOKEN_PLACEHOLDER` in the
+    step's data.
+    """
     pattern = re.compile(rf"(?<![\w.]){re.escape(name)}(?!\w)")
     for path, text in texts_in(finding.path, data):
         if not path.endswith(".data.label") and (found := pattern.search(text)):
@@ -57,7 +62,10 @@ def locate_name(finding: ValidationFinding, data: Any, name: str) -> ValidationF
 
 
 def locate_problem(problem: Problem, tree: Mapping[str, Any]) -> list[ValidationFinding]:
-    """A problem of a workflow of level 2; several where it stands for the first of a field's."""
+    """Return precise findings for a problem in a workflow of language version 2.
+
+    There may be several, because the loader reports only the first error of a field.
+    """
     finding = ValidationFinding(problem.path, problem.message, problem.code)
     if found := _IN_DATA.fullmatch(problem.path):
         data, field = tree["nodes"][int(found[1])].get("data"), found[2]
@@ -92,7 +100,7 @@ def _template_findings(finding: ValidationFinding, path: str, text: str) -> Iter
 
 
 class PartialWorkflow:
-    """A workflow of level 2 with stand-ins for what does not load, so that the rest can be looked at."""
+    """A language version 2 workflow with placeholders for its invalid steps, so that the rest can be checked."""
 
     def __init__(self, tree: Mapping[str, Any], problems: Sequence[Problem]) -> None:
         self._wrong = {found[0] for problem in problems if (found := _ITEM.match(problem.path))}
@@ -108,7 +116,7 @@ class PartialWorkflow:
             if f"edges[{at}]" in self._wrong:
                 self._has_lost_ports = True
                 continue
-            with suppress(TypeError, KeyError):  # behind the last problem that the loader names
+            with suppress(TypeError, KeyError):  # The loader may have stopped before this edge.
                 if edge["source"] in ids:
                     self._has_lost_ports |= bool(edge.get("sourceHandle") or edge.get("condition"))
                     edge = {"source": edge["source"], "target": edge["target"]}
@@ -117,13 +125,13 @@ class PartialWorkflow:
         self.tree = {"language": 2, "nodes": nodes, "edges": edges}
 
     def original_problems(self, problems: Sequence[Problem]) -> Iterator[Problem]:
-        """Of the problems of `tree` those that the workflow has too, at its paths."""
+        """Yield the problems of `tree` that also apply to the original workflow, with the original paths."""
         for problem in problems:
             found = _ITEM.match(problem.path)
             if self._has_lost_ports and re.search(
                 r"\bloop|\bbody\b|no step stands behind|watches", problem.message
             ):
-                continue  # what is inside of which loop is not known
+                continue  # Without the ports, loop membership is unknown.
             if found and found[1] == "edges":
                 yield replace(
                     problem, path=f"edges[{self._edges[int(found[2])]}]{problem.path[found.end() :]}"

@@ -1,4 +1,4 @@
-"""What keeps a cluster from running a workflow that is right. Pure: no request is made, and no name is looked up."""
+"""Finds what prevents the cluster from running a valid workflow. It makes no requests or DNS lookups."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from node.worker.capabilities import WorkerCapabilities
 
 _NODES_NAMED: Final = 3
 _ORIGIN: Final = re.compile(r"\s*([A-Za-z][A-Za-z0-9+.-]*://[^/?#{]*?)(?::\{\{[^@/]*)?(?:[/?#]|\Z)")
-"""Scheme and host of an address whose templates stand behind them; one may be its port."""
+"""Matches the scheme and host of a URL whose templates come after them. The port may be a template."""
 _ALLOW_OPTIONS: Final[Sequence[tuple[dict[str, Any], str]]] = (
     ({"allow_localhost": True}, "--allow-localhost"),
     ({"allow_private_ips": True}, "--allow-private"),
@@ -45,12 +45,15 @@ _ALLOW_OPTIONS: Final[Sequence[tuple[dict[str, Any], str]]] = (
 _EXCEL_FIELDS: Final = {"parse": "input_type", "format": "output_type"}
 
 CapabilityCheck = Callable[[WorkerCapabilities], Iterator[ValidationFinding]]
-"""What a step would miss on a node. In its texts `{where}` stands for the nodes that miss the same."""
+"""Yields what a step would lack on a node. In its messages, `{where}` is replaced with the affected nodes."""
 
 
 class ObstacleChecker:
-    """Of one plan. `unchecked`: what cannot be told. `warnings`: what may still come. `names_nodes`: the caller may
-    know them."""
+    """Checks one plan against the cluster.
+
+    `obstacles` prevent a run, `warnings` may resolve later, and `unchecked` lists what cannot be determined.
+    `names_nodes` says whether the caller may see node names.
+    """
 
     def __init__(self, plan: Plan, cluster: ClusterReadiness, *, names_nodes: bool) -> None:
         self._plan = plan
@@ -97,15 +100,15 @@ class ObstacleChecker:
                 text = f"{need.what}, which needs feature level {need.level} of the cluster"
                 self.obstacles.append(ValidationFinding(need.path, text, "feature_level", advice))
 
-    # ---- who would get it -------------------------------------------------------------------------------------
+    # ---- eligible workers ----------------------------------------------------------------------------------
 
     def _workers_for(self, segment: SegmentPlan) -> list[CandidateWorker]:
-        """The nodes that may be given a segment; it is an obstacle when there are none, or its queue is paused."""
+        """Return the workers that may run a segment. Report an obstacle if there are none, or its queue is paused."""
         policy = segment.policy
         queue = (policy.queue if policy else None) or "default"
         labels = labels_of(policy.labels)[0] if policy else ()
         is_plain = queue == "default" and dict(labels) == required_labels(self._plan.definition.limits.labels)
-        if is_plain and (queue, labels) in self._workers:  # said once, of the workflow
+        if is_plain and (queue, labels) in self._workers:  # Report it once for the whole workflow.
             return self._workers[queue, labels]
         steps = [self._plan.steps[index].step for index in segment.steps]
         owner = next((step for step in reversed(steps) if step.policy is not None), steps[-1])
@@ -167,7 +170,7 @@ class ObstacleChecker:
                     self.warnings += self._unknown_region(f"{path}.prefer", region)
 
     def _with_sandbox(self, segment: SegmentPlan, workers: list[CandidateWorker]) -> list[CandidateWorker]:
-        """Those that have walls, if the segment needs some; it is an obstacle when none has."""
+        """Return the workers that have a sandbox, if the segment needs one. Report an obstacle if none has."""
         steps = (self._plan.steps[index].step for index in segment.steps)
         python = next((step for step in steps if is_python(step.type, self._plan.level)), None)
         if python is None or not self._cluster.requires_sandbox:
@@ -198,7 +201,7 @@ class ObstacleChecker:
         return f"{named} (of {of} that may get it)" if of > len(ids) else named
 
     def _check_workers(self, workers: Sequence[CandidateWorker], check: CapabilityCheck) -> None:
-        """Nodes that were started alike are asked once."""
+        """Run a check on the workers, once for each distinct set of capabilities."""
         groups: dict[int, list[str]] = {}
         for worker in workers:
             if worker.means is not None:
@@ -211,7 +214,7 @@ class ObstacleChecker:
             where = self._describe_nodes(sorted(ids), len(workers))
             self.obstacles.append(replace(finding, message=finding.message.replace("{where}", where, 1)))
 
-    # ---- what they have ---------------------------------------------------------------------------------------
+    # ---- worker capabilities -------------------------------------------------------------------------------
 
     def _check_nodes(self, all_workers: Sequence[CandidateWorker]) -> None:
         def check(capabilities: WorkerCapabilities) -> Iterator[ValidationFinding]:
@@ -261,7 +264,7 @@ class ObstacleChecker:
             )
 
     def _check_package(self, pin: str, path: str, workers: Sequence[CandidateWorker]) -> None:
-        """One node that has it is enough: the others are not given the step."""
+        """Report an obstacle if no worker has the package. One is enough, because the others do not get the step."""
         if workers and all(pin in worker.lacks for worker in workers):
             why = f": {workers[0].lacks[pin]}" if self._names_nodes else ""
             text = f"the package {pin} is not ready on {self._describe_nodes([worker.id for worker in workers])}{why}"
@@ -279,12 +282,16 @@ class ObstacleChecker:
         self.obstacles.append(ValidationFinding(path, text, "connection_missing", advice))
 
     def _check_module(self, name: str, path: str, workers: Sequence[CandidateWorker]) -> None:
-        """At level 2 a node loads a workflow whole or not at all, whichever of its steps it is given. The leader plans
-        it: at level 1 it takes what it does not know for a write, which only for a pure step gives another plan."""
+        """Check that a Python step is loaded on every node that needs it.
+
+        In language version 2, a node must load the whole workflow to run any step of it. The leader needs it too, for
+        planning. In version 1, the leader treats an unknown step as a write, which changes the plan only for a pure
+        step.
+        """
         leader, is_whole = self._cluster.leader, self._plan.level == 2
         is_pure = any(capabilities.step_types.get(name) == "pure" for capabilities in self._cluster.means)
         nodes = {worker.id: worker for worker in workers}
-        is_labelled = bool(self._plan.definition.required_labels)  # then the leader plans without modules
+        is_labelled = bool(self._plan.definition.required_labels)  # The leader then plans without modules.
         if leader is not None and (is_whole or is_pure) and not is_labelled:
             nodes[leader.id] = leader
         explanation = (
@@ -345,7 +352,7 @@ class ObstacleChecker:
             return
         if name is not None:
             if self._cluster.connections.get(name) == HTTP:
-                return  # `connections test` judges its address, for which it may have an allowance
+                return  # `connections test` checks the URL, which the connection may be allowed to use.
             client = capabilities.clients.get(name)
             if client is None:
                 known = (

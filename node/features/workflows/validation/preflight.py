@@ -1,4 +1,4 @@
-"""A workflow, checked as the cluster would start it at this moment for this caller: nothing is started or stored."""
+"""Checks whether the cluster could start a workflow for this caller now. Nothing is started or stored."""
 
 from __future__ import annotations
 
@@ -37,22 +37,25 @@ from node.language.v2.shapes import has_template
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 
 children_max: Final = 50
-"""Registered workflows that one check looks into."""
+"""The most child workflows that one check inspects."""
 
 
 @dataclass
 class PreflightResult:
-    """`report`: of the workflow by itself, whose problems `faults` has at their innermost places."""
+    """The result of a preflight check.
+
+    `report` covers the definition alone. `faults` has its problems with precise locations.
+    """
 
     report: CheckReport
     faults: list[ValidationFinding]
     obstacles: list[ValidationFinding] = field(default_factory=list)
     unchecked: list[ValidationFinding] = field(default_factory=list)
-    warnings: list[ValidationFinding] = field(default_factory=list)  # beside those of `report`
+    warnings: list[ValidationFinding] = field(default_factory=list)  # In addition to those in `report`.
 
 
 async def run_preflight(call: Call, payload: bytes) -> PreflightResult:
-    """Never raises for what is in the payload, nor for what the leader answers."""
+    """Check a definition against the cluster. Invalid payloads and leader errors are reported, not raised."""
     try:
         cluster = await call.call_leader(GetClusterReadiness())
     except ThaiyyalError as error:
@@ -82,7 +85,7 @@ async def run_preflight(call: Call, payload: bytes) -> PreflightResult:
 
 
 class _Preflight:
-    """Of one workflow and of those that it starts."""
+    """Checks one workflow and the child workflows that it starts."""
 
     def __init__(self, call: Call, cluster: ClusterReadiness, names_nodes: bool) -> None:
         self._call = call
@@ -130,7 +133,10 @@ class _Preflight:
         return result, plan
 
     async def _check_child(self, step: Step, result: PreflightResult, *, needs_permission: bool) -> None:
-        """`is_judged`: rules are asked about it, as they are when a workflow is sent along or registered."""
+        """Check the workflow that a `sub_workflow` step starts.
+
+        With `needs_permission`, policies are evaluated too, as they are for an inline workflow or a registration.
+        """
         data, path = step.raw or {}, f"nodes[{step.index}].data"
         name, location = static_workflow_id(str(data["workflow_id"])), f"{path}.workflow_id"
         if name is None:
@@ -153,7 +159,7 @@ class _Preflight:
                 ValidationFinding(location, str(error), "workflow_missing", "Correct the name.")
             )
             return
-        pin = None if called is None else called[1] or LIVE  # None: any version stands for the workflow
+        pin = None if called is None else called[1] or LIVE  # None means that any version will do.
         if isinstance(pin, str) and self._cluster.level < LABELS_LEVEL:
             pin = None
         found = await self._child(name, pin)
@@ -189,7 +195,7 @@ class _Preflight:
     async def _child(
         self, name: str, version: VersionPin
     ) -> tuple[PreflightResult, Plan | None] | ThaiyyalError | None:
-        """None: it is being looked at, as it starts itself."""
+        """Return the result for a child workflow, or None if it is recursive and is already being checked."""
         key = name, version
         if key in self._children:
             return self._children[key]
@@ -207,7 +213,7 @@ class _Preflight:
 def _check_definition(
     call: Call, payload: bytes, elsewhere: Mapping[str, StepType]
 ) -> tuple[PreflightResult, Plan | None]:
-    """With the plan of as much of it as loads."""
+    """Validate the definition alone. Return the result, and the plan of the part that loads."""
     report = call.node.check(payload, elsewhere=elsewhere, packages=call.node.catalog.known)
     plan, problems = report.plan, list(report.problems)
     faults = [ValidationFinding(problem.path, problem.message, problem.code) for problem in problems]
@@ -236,7 +242,9 @@ def _parse_version_2(payload: bytes) -> dict[str, Any] | None:
 
 
 def _input_findings(path: str, given: Any, name: str, child: Definition) -> Iterator[ValidationFinding]:
-    """Without `inputs` a child gets what the step does, which is not known here."""
+    """Yield the problems of a child's explicit inputs. Without any, it gets the step's input, which is
+    unknown here.
+    """
     if not isinstance(given, dict):
         return
     for spec in child.inputs.values():

@@ -1,4 +1,4 @@
-"""What the leader knows of how a start would go at present."""
+"""The leader query for the cluster state that decides whether a workflow could run now."""
 
 from __future__ import annotations
 
@@ -20,39 +20,43 @@ if TYPE_CHECKING:
 
 
 class CandidateWorker(Struct, frozen=True, array_like=True):
-    """A node that is given steps. `means`: where `Situation.means` has its own; earlier releases tell none."""
+    """A node that can be given tasks.
+
+    `means` is the index of its capabilities in `ClusterReadiness.means`. It is None for older releases, which report
+    none.
+    """
 
     id: str
     queues: list[str] | None  # None: all
     labels: dict[str, str]
     means: int | None
-    rests: bool = False  # it lives, and is paused or draining, or its region is drained
-    lacks: dict[str, str] = {}  # packages by their pins, each with the reason
+    rests: bool = False  # Up, but paused, draining, or in a drained region.
+    lacks: dict[str, str] = {}  # The reason for each missing package, by pin.
 
 
 class ClusterReadiness(Struct, frozen=True, array_like=True, kw_only=True):
-    """For one tenant. It names nodes: not all of it is for every caller."""
+    """The cluster's workers and configuration, for one tenant. It names nodes, which not every caller may see."""
 
     takers: list[CandidateWorker]
-    means: list[WorkerCapabilities]  # each once: most nodes are started alike
+    means: list[WorkerCapabilities]  # Distinct capability sets; most nodes share one.
     leader: CandidateWorker | None
     level: int
-    levels: dict[str, int]  # what the members speak
+    levels: dict[str, int]  # The feature level of each member.
     paused_queues: list[str]
-    secrets: dict[str, str]  # each with the id of the master key that opens it
-    encrypted_by: list[str] = msgspec.field(name="sealed_by")  # master keys that open the tenant's values
+    secrets: dict[str, str]  # The ID of the master key for each secret.
+    # The master keys that decrypt the tenant's values.
+    encrypted_by: list[str] = msgspec.field(name="sealed_by")
     is_full: bool  # the leader's store cannot be written
-    requires_sandbox: bool = msgspec.field(
-        default=False, name="has_walls"
-    )  # the tenant's Python steps run behind them
-    links: dict[str, str] = {}  # secrets that live outside, each with the name of its store
+    # The tenant's Python steps must run in a sandbox.
+    requires_sandbox: bool = msgspec.field(default=False, name="has_walls")
+    links: dict[str, str] = {}  # The store name for each external secret.
     tenant: str = ""
-    connections: dict[str, str] = {}  # each with its type
-    rooms: list[MemberResources] = []  # for steps with `resources`
+    connections: dict[str, str] = {}  # The type of each connection.
+    rooms: list[MemberResources] = []  # Node capacities, for steps with `resources`.
 
 
 class GetClusterReadiness(Query[ClusterReadiness], frozen=True):
-    """For the caller's tenant."""
+    """Returns the cluster's readiness for the caller's tenant."""
 
     method = "engine.situation"
     asked_by = "any node"

@@ -1,4 +1,4 @@
-"""Functions of expressions that take and make bytes."""
+"""Expression functions that take or return bytes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _UTF8 = frozenset({"utf-8", "utf8"})
 
 
 def raw_bytes_of(value: Value) -> bytes:
-    """The bytes of a file, or of a text in UTF-8."""
+    """Return the data of a file, or a string encoded as UTF-8."""
     if type(value) is Bytes:
         return value.data
     if type(value) is str:
@@ -24,7 +24,7 @@ def raw_bytes_of(value: Value) -> bytes:
 
 
 def decode_bytes(value: Bytes, encoding: Value = None) -> str:
-    """The text that bytes are in an encoding, by default that of its byte-order mark, else UTF-8."""
+    """Decode bytes to text. Without `encoding`, use the byte-order mark, or else UTF-8."""
     is_utf16 = encoding is None and value.data.startswith((BOM_UTF16_LE, BOM_UTF16_BE))
     codec = "utf-16" if is_utf16 else _codec(encoding)
     try:
@@ -38,7 +38,7 @@ def decode_bytes(value: Bytes, encoding: Value = None) -> str:
 
 
 def to_bytes(value: Value, encoding: Value = None, type: Value = None, name: Value = None) -> Bytes:
-    """Bytes of a text in an encoding, which may be base64 or hex; or the same bytes under another type and name."""
+    """Convert a string to bytes with a charset, base64 or hex, or give existing bytes a new type and name."""
     for label in (type, name):
         if label is not None and not isinstance(label, str):
             raise ExpressionError(f"a type and a name are texts, got {kind_name(label)}")
@@ -77,12 +77,12 @@ def _codec(encoding: Value) -> str:
 
 
 def to_base64(value: Value) -> str:
-    """Raises ExpressionError for what is neither bytes nor a text."""
+    """Encode bytes or a string as base64. Raises `ExpressionError` for other values."""
     return base64.b64encode(raw_bytes_of(value)).decode()
 
 
 def from_base64(text: Value) -> Value:
-    """What is encoded: a text, or bytes where it is none."""
+    """Decode base64. Return a string if the data is valid UTF-8, and bytes otherwise."""
     found = to_bytes(text, "base64")
     try:
         return found.data.decode()
@@ -93,5 +93,5 @@ def from_base64(text: Value) -> Value:
 
 
 def sha256(value: Value) -> str:
-    """In hex."""
+    """Return the SHA-256 hex digest of bytes or a string."""
     return hashlib.sha256(raw_bytes_of(value)).hexdigest()

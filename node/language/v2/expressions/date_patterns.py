@@ -1,5 +1,6 @@
-"""Patterns of dates: strftime's, in which `%d` is the day. Those of other libraries have no `%`, and would be written
-out as they stand: `pattern_problem` says what they are here.
+"""Detects date patterns from other libraries, and suggests the strftime equivalent.
+
+Such patterns contain no `%`, so strftime would output them literally.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ _DIRECTIVES = {
 }  # fmt: skip
 _GO_LAYOUT_DIRECTIVES = (("2006", "%Y"), ("January", "%B"), ("Jan", "%b"), ("Monday", "%A"), ("Mon", "%a"), ("01", "%m"),
                ("02", "%d"), ("15", "%H"), ("03", "%I"), ("04", "%M"), ("05", "%S"), ("PM", "%p"))  # fmt: skip
-"""Go writes the date that it takes as its example."""
+"""The parts of Go's reference date, with their strftime directives."""
 
 
 def pattern_problem(pattern: str) -> str | None:
-    """Why a text is no pattern of a date, with the one that was meant; None: it is one."""
+    """Return why a string is not a strftime pattern, with a suggestion, or None if it is one."""
     if "%" in pattern:
         return None
     suggestion = _translate_go_layout(pattern) if "2006" in pattern else _translate_letter_pattern(pattern)
@@ -47,7 +48,7 @@ def _translate_go_layout(pattern: str) -> str:
 
 
 def _translate_letter_pattern(pattern: str) -> str | None:
-    """The pattern in directives, None when it has other letters too."""
+    """Translate a pattern such as `YYYY-MM-DD` to strftime, or return None if it has unknown letters."""
     parts: list[str] = []
     last = ""
     for found in _TOKEN.finditer(pattern):
@@ -66,7 +67,11 @@ def _translate_letter_pattern(pattern: str) -> str | None:
 
 
 def _hour_or_minute(token: str, pattern: str, last: str) -> str:
-    """`hh` has 24 hours unless the pattern says AM and PM; `mm` is the month where no `MM` is and no hour before it."""
+    """Return the directive for the ambiguous token `hh` or `mm`.
+
+    `hh` is 24-hour unless the pattern has AM/PM. `mm` is the month in a date pattern that has no `MM` and no hour just
+    before it.
+    """
     if token[0] == "h":
         return "%I" if re.search("[aA]|tt", pattern) else "%H"
     is_clock = "M" in pattern or last in ("%H", "%I") or not re.search("[yYJdDT]", pattern)

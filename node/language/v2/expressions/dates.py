@@ -1,9 +1,11 @@
-"""Dates of level 2: aware instants, each with its offset from UTC. Texts without a zone are UTC. Units: second, minute,
-hour, day, week; month and year move by the calendar (31 January + 1 month = 28 or 29 February).
+"""Date functions of language version 2.
 
-Where days begin, and how long they are, is up to a zone, which a date does not have: functions take its IANA name as
-their last argument (`*zone`: one or none). With it days and weeks are those of its calendar, whole ones, and keep the
-hour over a clock change; without it a day has 24 hours.
+A date is an aware instant with a UTC offset. Strings without a zone are UTC. The fixed units are second, minute, hour,
+day and week. Months and years follow the calendar: 31 January + 1 month is 28 or 29 February.
+
+The start and length of a day depend on a time zone, which a date does not carry. Functions therefore take an optional
+IANA name as their last argument (`*zone`). With a zone, days and weeks are whole calendar days and preserve the local
+hour across a clock change. Without one, a day is 24 hours.
 """
 
 from __future__ import annotations
@@ -29,8 +31,10 @@ _MONTHS: Final = {"month": 1, "year": 12}
 
 
 def to_date(value: Value, *zone: Value) -> datetime:
-    """A date from a date, RFC 3339 / ISO 8601 text, RFC 822 or 1123 text, or Unix seconds. With a zone it has the
-    offset of there, and a text that names none is of there."""
+    """Convert a date, Unix seconds, or an RFC 3339, ISO 8601, RFC 822 or RFC 1123 string to a date.
+
+    If a zone is given, the result has that zone's offset, and a string without a zone is read as local time there.
+    """
     tz = _zone(zone)
     instant = _parse(value) if type(value) is str else _to_datetime(value)
     if tz is None:
@@ -58,13 +62,13 @@ def _zone(names: tuple[Value, ...]) -> ZoneInfo | None:
 
 
 def to_local_time(value: Value, *zone: Value) -> datetime:
-    """What calendars and clocks show then: in the zone, else at the date's own offset."""
+    """Return the local time in the zone, or at the date's own offset if no zone is given."""
     tz, instant = _zone(zone), to_date(value, *zone)
     return instant if tz is None else instant.astimezone(tz)
 
 
 def has_zone(text: str) -> bool | None:
-    """Whether a date that is a text names its zone; None for what is no date."""
+    """Return whether a date string includes a zone, or None if it is not a date."""
     try:
         return _parse(text).tzinfo is not None
     except ExpressionError:
@@ -109,7 +113,7 @@ def epoch(value: Value) -> float:
 
 
 def unit_of(name: Value) -> str:
-    """Without its s. Raises ExpressionError for what is no unit."""
+    """Return the singular form of a unit name. Raises `ExpressionError` for an unknown unit."""
     if type(name) is not str:
         raise ExpressionError(f'a unit is a text such as "day", got {kind_name(name)}')
     unit = name.removesuffix("s")
@@ -137,8 +141,8 @@ def add(value: Value, amount: Value, unit_name: Value = "second", *zone: Value) 
 def _shift_by_calendar(
     instant: datetime, zone: ZoneInfo | None, *, months: int = 0, days: int = 0
 ) -> datetime:
-    """By the calendar of the zone, or of the date's own offset. The clock shows the same then."""
-    if not months and not days:  # also the second time that the clock shows this hour
+    """Add calendar months and days in the zone, or at the date's own offset, and preserve the time of day."""
+    if not months and not days:  # This also preserves the second occurrence of a repeated hour.
         return instant
     local_time = instant if zone is None else instant.astimezone(zone).replace(tzinfo=None)
     years, month = divmod(local_time.month - 1 + months, 12)
@@ -151,14 +155,14 @@ def _shift_by_calendar(
 
 
 def _months(count: float, unit: str) -> int:
-    """Whole ones: a part of a month has no length of its own."""
+    """Convert to a whole number of months. A fraction of a month has no defined length."""
     if emulate_release_0_1.get():
         return int(count) * _MONTHS[unit]
     return _require_integer(count * _MONTHS[unit], count, unit)
 
 
 def _require_integer(total: float, count: float, unit: str) -> int:
-    """Of months, or of days in a zone."""
+    """Return a number of months or calendar days as an int. Raises `ExpressionError` for a fraction."""
     rounded = round(total, 9)  # 0.1 * 3 * 10 is a little more than 3
     if not rounded.is_integer():
         whole, smaller = ("months", "days") if unit in _MONTHS else ("days in a time zone", "hours")
@@ -167,8 +171,11 @@ def _require_integer(total: float, count: float, unit: str) -> int:
 
 
 def difference(left: Value, right: Value, unit_name: Value = "second", *zone: Value) -> float:
-    """left - right, in units. Of months and years, and of days in a zone, those that are over: as many as can be added
-    to the right one without passing the left one."""
+    """Return `left - right` in the given unit.
+
+    Months, years, and days in a zone count only complete units: as many as can be added to `right` without passing
+    `left`.
+    """
     unit, tz = unit_of(unit_name), _zone(zone)
     if unit in _MONTHS and emulate_release_0_1.get():
         raise ExpressionError("dateDiff counts in seconds, minutes, hours, days or weeks")
@@ -198,7 +205,7 @@ def _elapsed_units(end: datetime, start: datetime, unit: str, zone: ZoneInfo | N
 
 
 def start_of(value: Value, unit_name: Value, *zone: Value) -> datetime:
-    """The first moment of the second, minute, hour, day, week (Monday), month or year that a date is in."""
+    """Return the start of the second, minute, hour, day, week (Monday), month or year that contains a date."""
     unit, tz, local_time = unit_of(unit_name), _zone(zone), to_local_time(value, *zone)
     if unit not in _DAYS and unit not in _MONTHS:
         over = timedelta(
@@ -217,7 +224,7 @@ def start_of(value: Value, unit_name: Value, *zone: Value) -> datetime:
 
 
 def format_date(value: Value, pattern: Value = None, *zone: Value) -> str:
-    """RFC 3339 text, or the date written after a strftime pattern such as "%d.%m.%Y"."""
+    """Format a date as RFC 3339, or with a strftime pattern such as `%d.%m.%Y`."""
     if pattern is None:
         return to_date(value, *zone).isoformat().replace("+00:00", "Z")
     instant = to_local_time(value, *zone)
@@ -228,7 +235,7 @@ def format_date(value: Value, pattern: Value = None, *zone: Value) -> str:
         problem = pattern_problem(pattern)
         if problem is not None:
             raise ExpressionError(problem)
-        # Python writes `%s` as if the date were of the machine's own zone
+        # Python formats `%s` as if the date were in the machine's time zone.
         pattern = _UNIX_SECONDS.sub(lambda found: found[1] + str(int(instant.timestamp() // 1)), pattern)
     try:
         return instant.strftime(pattern)

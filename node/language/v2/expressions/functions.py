@@ -1,12 +1,11 @@
-"""The functions of level 2. Each is a row of `FUNCTIONS`: what it takes and what it does; docs/language.md lists them.
+"""The built-in expression functions of language version 2. `FUNCTIONS` and docs/language.md list them.
 
-A function gets its arguments evaluated, in order. An argument that is a function (`x => …`) arrives as a Python
-callable; where one is expected, the row says so with `calls`. A bad argument raises ExpressionError that names the
-function.
+A function receives its evaluated arguments in order. A lambda (`x => …`) arrives as a Python callable, at a position
+listed in `lambda_positions`. An invalid argument raises an `ExpressionError` that names the function.
 
-Keys of policies are computed where the log is applied, too, by replicas of whatever version (ADR 0011): a function that
-answers otherwise than in release 0.1.0 does so only while `as_before` is not set, and a row says what that release did
-not know (`newer_from`). What 0.2.0 does not know, or answers otherwise, needs a feature level of its own.
+Replicas of any release also evaluate policy keys while they apply the Raft log (ADR 0011). A function may therefore
+differ from release 0.1.0 only while `emulate_release_0_1` is not set, and `newer_from` records the calls that 0.1.0
+rejects. Anything that 0.2.0 lacks or evaluates differently needs its own feature level.
 """
 
 from __future__ import annotations
@@ -49,10 +48,12 @@ from node.language.values import (
 
 
 class FunctionSpec(NamedTuple):
-    """One function: least and most arguments (None: any number), positions that take `x => …`, and what it does.
+    """The signature and implementation of one expression function.
 
-    `newer_from`: release 0.1.0 refuses it with so many arguments or more, 0: it does not know it. `zone`: the position
-    of the argument that names a time zone. `passes`: how many values it gives to `x => …`.
+    - `arguments_max` is None if there is no limit.
+    - `lambda_positions` lists the arguments that are lambdas, and `lambda_arity` is how many values they receive.
+    - `newer_from` is the lowest argument count that release 0.1.0 rejects. It is 0 if that release lacks the function.
+    - `zone` is the position of the time zone argument.
     """
 
     arguments_min: int
@@ -66,17 +67,17 @@ class FunctionSpec(NamedTuple):
 
 
 link_to_chars_max = 254
-"""Of the address that a link is sent to: the longest one that a mail can have."""
+"""The maximum length of a signed link's recipient, which is that of an email address."""
 
 
 class FunctionCall(NamedTuple):
-    """What stands in an expression: a function, and of each argument its text if it is nothing but one."""
+    """A function call in an expression. `texts` has the value of each string literal argument, and None for others."""
 
     name: str
     texts: tuple[str | None, ...]
 
     def is_newer(self) -> bool:
-        """Whether release 0.1.0 refuses it."""
+        """Return whether release 0.1.0 rejects this call."""
         spec = FUNCTIONS.get(self.name)
         return spec is not None and spec.newer_from is not None and len(self.texts) >= spec.newer_from
 
@@ -85,13 +86,13 @@ class FunctionCall(NamedTuple):
         return spec is not None and spec.zone is not None and len(self.texts) > spec.zone
 
     def date_literals(self) -> set[str]:
-        """Texts that count as dates in UTC unless they name a zone."""
+        """Return the string literals that are read as UTC dates unless they include a zone."""
         if self.name not in DATE_FUNCTIONS or self.has_zone():
             return set()
         return {text for text in self.texts[: 2 if self.name == "dateDiff" else 1] if text is not None}
 
     def problem(self) -> str | None:
-        """Why it fails whatever its other arguments are."""
+        """Return why the call always fails because of its literal arguments, or None."""
         if self.name not in DATE_FUNCTIONS:
             return None
         try:
@@ -107,7 +108,10 @@ class FunctionCall(NamedTuple):
 
 
 def bind_call(name: str, arguments: Sequence[Closure | LambdaFunction], position: int) -> Closure:
-    """A closure for a call. Raises ExpressionError for an unknown name, a wrong count or a misplaced function."""
+    """Build the closure for a function call.
+
+    Raises `ExpressionError` for an unknown name, a wrong argument count or a misplaced lambda.
+    """
     if name == "now":
         _check_count(name, 0, 0, len(arguments))
         return lambda scope: scope.now()
@@ -195,7 +199,7 @@ def _call(
 def _lenient(
     name: str, function: Callable[..., Value], arguments: Sequence[Closure | LambdaFunction], position: int
 ) -> Closure:
-    """As _call, but an argument that is missing counts as null."""
+    """Build a call like `_call`, but treat a missing argument value as null."""
 
     def quiet(argument: Closure) -> Closure:
         def run(scope: ExpressionScope) -> Value:
@@ -237,7 +241,7 @@ def _text(value: Value) -> str:
 
 
 def _is_exact_integer(value: Value) -> bool:
-    """Whether it is a whole number that float64 may not hold, and must not lose its digits here."""
+    """Return whether the value is an int that must not lose digits by conversion to float64."""
     return type(value) is int and not emulate_release_0_1.get()
 
 
@@ -249,7 +253,7 @@ def _integer(value: Value) -> int:
 
 
 def _numbers(arguments: Sequence[Value]) -> Sequence[Value]:
-    """The elements of one array, or the arguments themselves."""
+    """Return the numbers in a single array argument, or else the arguments themselves."""
     items = _array(arguments[0]) if len(arguments) == 1 and not _is_number(arguments[0]) else arguments
     if not {float, int}.issuperset(map(type, items)):
         items = [item if type(item) is int else number(item, "each element") for item in items]
@@ -266,11 +270,11 @@ def _bounded(text: str) -> str:
     return text
 
 
-# --- functions with more than a line ----------------------------------------------------------------------
+# --- Function implementations -------------------------------------------------------------------------------
 
 
 def text_of(value: Value) -> str:
-    """Any value as text: arrays and objects as JSON."""
+    """Convert any value to text. Arrays and objects become JSON."""
     text = operators.scalar_text(value)
     return text if text is not None else _to_json(value)
 
@@ -298,7 +302,7 @@ def _to_number(value: Value) -> Value:
             return result
         if value.strip().lstrip("-").isdigit():
             raise ExpressionError(f"a whole number has up to {INTEGER_DIGITS_MAX} digits, this text has more")
-        return result if result == result else _no_number(value)  # "nan" is a name
+        return result if result == result else _no_number(value)  # "nan" may be a person's name.
     if type(value) is bool:
         return 1.0 if value else 0.0
     return number(value, "number()")
@@ -326,7 +330,7 @@ def _parse_json(text: Value) -> Value:
 
 
 def _round(value: Value, digits: Value = 0.0) -> Value:
-    """Half away from zero, as people expect of money, and as level 1 does."""
+    """Round half away from zero, as is usual for money and as language version 1 does."""
     places = _integer(digits)
     if not -15 <= places <= 15:
         raise ExpressionError("digits go from -15 to 15")
@@ -337,7 +341,7 @@ def _round(value: Value, digits: Value = 0.0) -> Value:
         abs(amount) >= 1e15 and (emulate_release_0_1.get() or amount.is_integer())
     ):
         return amount
-    # repr() is the shortest decimal that means this float: 1.005 rounds as it reads, not as it is stored
+    # `repr` gives the shortest decimal for the float, so 1.005 rounds as written, not as stored.
     exact = Decimal(repr(amount)).quantize(Decimal(1).scaleb(-places), ROUND_HALF_UP, _ROUNDING)
     return float(exact)
 
@@ -388,7 +392,7 @@ def _average(*arguments: Value) -> Value:
 
 
 def _with_element_in_errors(run: Callable[..., Value]) -> Callable[..., Value]:
-    """A function of numbered elements as one of an array, whose errors name the element that was taken last."""
+    """Adapt a function over enumerated elements to take an array, and add the current element to its errors."""
 
     def run_on_array(items: Value, *arguments: Value) -> Value:
         array = _array(items)
@@ -397,7 +401,7 @@ def _with_element_in_errors(run: Callable[..., Value]) -> Callable[..., Value]:
             return run(numbered, *arguments)
         except ExpressionError as error:
             at = next(numbered, (len(array), None))[0] - 1
-            cause = error  # the name `error` ends with this block, and the text may be asked for later
+            cause = error  # Python unbinds `error` after this block, and the text is built lazily.
 
             def text() -> str:
                 return f"{cause.reason}, at {describe_element(at, array[at])}"
@@ -458,14 +462,15 @@ def _compare(left: Value, right: Value) -> int:
 
 
 def _sort(items: Value, key: Any = None, order: Value = "asc") -> list[Value]:
-    """Stable; nulls first; `order` is "asc" or "desc" (also stable)."""
+    """Sort stably in "asc" or "desc" order. Nulls are the smallest values."""
     return sorted_by([(item if key is None else key(item), item) for item in _array(items)], order)
 
 
 def sorted_by(keyed: list[tuple[Value, Value]], order: Value) -> list[Value]:
-    """The second of each pair, sorted by the first: stable, nulls first, then empty texts.
+    """Sort (key, item) pairs stably and return the items. Nulls are smallest, followed by empty strings.
 
-    Raises ExpressionError for mixed kinds."""
+    Raises `ExpressionError` for keys of mixed types.
+    """
     if order not in ("asc", "desc"):
         raise ExpressionError('the order is "asc" or "desc"')
     sign = 1 if order == "asc" else -1
@@ -477,7 +482,7 @@ def sorted_by(keyed: list[tuple[Value, Value]], order: Value) -> list[Value]:
 
 
 def identity_key(value: Value) -> str:
-    """A text that two values share if they are equal."""
+    """Return a string that is the same for equal values."""
     if emulate_release_0_1.get():
         return f"{kind_name(value)}{value if isinstance(value, (str, float, bool)) else _to_json(value)}"
     if type(value) is float:
@@ -486,11 +491,11 @@ def identity_key(value: Value) -> str:
 
 
 def _canonicalize(value: Value) -> Value:
-    """The value without what makes no difference to `==`: the order of keys, and the names of bytes."""
+    """Normalize the details that `==` ignores: key order, and the name and type of bytes."""
     if type(value) is dict:
         return {key: _canonicalize(value[key]) for key in sorted(value)}
     if type(value) is Bytes:
-        return Bytes(value.data)  # equal whatever they are called
+        return Bytes(value.data)
     return [_canonicalize(item) for item in value] if isinstance(value, list) else value
 
 
@@ -519,7 +524,7 @@ def _slice(value: Value, start: Value, end: Value = None) -> Value:
 
 
 def _range(first: Value, second: Value = None, step: Value = 1.0) -> list[Value]:
-    """range(n): 0 to n-1; range(a, b, step): a up to, without, b."""
+    """Return 0 to n-1 for `range(n)`, or a up to but excluding b for `range(a, b, step)`."""
     if _is_exact_integer(first) or _is_exact_integer(second):
         begin, end = (0.0, first) if second is None else (first, second)
         return [operators.add(begin, at) for at in _range(operators.subtract(end, begin), None, step)]
@@ -573,7 +578,7 @@ _ARRAY_INDEX = re.compile(r"-?[0-9]{1,9}")
 
 
 def _get(value: Value, path: Value, otherwise: Value = None) -> Value:
-    """A dotted path, with numbers for elements; `otherwise` when a part is missing or null."""
+    """Return the value at a dotted path, in which numbers are indexes, or `otherwise` if it is missing or null."""
     for part in _text(path).split("."):
         value = value if isinstance(value, (dict, list)) else operators.to_plain_value(value)
         if type(value) is dict and part in value:
@@ -651,12 +656,12 @@ def _ends(value: Value, at: int) -> Value:
 
 
 def _date_function(run: Callable[..., Value], about: str) -> FunctionSpec:
-    """Of a date, and perhaps a zone."""
+    """Return the spec of a function that takes a date and an optional zone."""
     return FunctionSpec(1, 2, run, about, newer_from=2, zone=1)
 
 
 FUNCTIONS: dict[str, FunctionSpec] = {
-    # texts
+    # strings
     "upper": FunctionSpec(1, 1, lambda s: _text(s).upper(), "text in capitals"),
     "lower": FunctionSpec(1, 1, lambda s: _text(s).lower(), "text in small letters"),
     "trim": FunctionSpec(1, 1, lambda s: _text(s).strip(), "text without white space at its ends"),
@@ -737,7 +742,7 @@ FUNCTIONS: dict[str, FunctionSpec] = {
     "omit": FunctionSpec(2, 2, lambda o, k: _pick(o, k, keep=False), "without these keys"),
     "has": FunctionSpec(2, 2, lambda o, k: _text(k) in _object(o), "whether a key is there"),
     "get": FunctionSpec(2, 3, _get, "value at a dotted path, or a default"),
-    # kinds
+    # types and conversions
     "text": FunctionSpec(
         1,
         2,
@@ -808,5 +813,5 @@ DATE_FUNCTIONS = frozenset(
         "hour", "minute", "second", "weekday",
     }
 )  # fmt: skip
-"""Functions whose first arguments may be texts that are dates."""
+"""The functions whose first arguments may be date strings."""
 _UNITS_AT = {"dateAdd": 2, "dateDiff": 2, "startOf": 1}

@@ -1,13 +1,13 @@
-"""Expressions of level 2: one grammar, read once into closures.
+"""Parses the expressions of language version 2 and compiles them to closures.
 
-    expression  = [ comparison-sign addition ]            (a condition may begin with its sign: "> 5" means input > 5)
+    expression  = [ comparison-sign addition ]      a leading operator: "> 5" means input > 5
                 | choice
     choice      = coalesce [ "?" choice ":" choice ]
-    coalesce    = or { "??" or }                        left side, or the right one when it is null or missing
-    or          = and { ( "||" | "or" ) and }               short circuit; both sides must be booleans
+    coalesce    = or { "??" or }                    the right side if the left is null or missing
+    or          = and { ( "||" | "or" ) and }       short-circuits; both sides must be booleans
     and         = not { ( "&&" | "and" ) not }
     not         = ( "!" | "not" ) not | comparison
-    comparison  = addition [ sign addition ]                == != < <= > >= in; they do not chain
+    comparison  = addition [ sign addition ]        == != < <= > >= in; they do not chain
     addition    = product { ( "+" | "-" ) product }
     product     = unary { ( "*" | "/" | "%" ) unary }
     unary       = ( "-" | "+" ) unary | power
@@ -18,11 +18,12 @@
     arguments   = "(" [ argument { "," argument } ] ")"
     argument    = name "=>" choice | "(" name { "," name } ")" "=>" choice | choice
 
-Texts stand in single or double quotes with the escapes of JSON. Names: letters, digits and _; a field of another
-form is written `input["a-b"]`. `x.f(a)` is `f(x, a)`. A bare name is a name of the scope, else a field of the current
-value.
+Strings use single or double quotes and JSON escapes. Names consist of letters, digits, `_` and `$`. Any other field is
+written as `input["a-b"]`. `x.f(a)` means `f(x, a)`. A bare name is looked up in the scope first, and then as a field of
+the current value.
 
-Nothing is compiled to Python code. Bounds: TEXT_MAX characters, DEPTH_MAX levels, Scope's bound on function bodies.
+No Python source is generated. An expression is limited to `TEXT_MAX` characters and `DEPTH_MAX` levels, and
+`ExpressionScope` limits how often lambdas run.
 """
 
 from __future__ import annotations
@@ -50,11 +51,11 @@ from node.language.v2.expressions.scope import (
 from node.language.values import INTEGER_EXACT_MAX, Bytes, Int64, Value, parse_big_integer
 
 TEXT_MAX = 10_000
-"""Characters of one expression."""
+"""The maximum length of an expression, in characters."""
 DEPTH_MAX = 64
-"""Levels of nesting: keeps reading and running far from Python's own recursion limit."""
+"""The maximum nesting depth, which keeps parsing and evaluation far below Python's recursion limit."""
 CACHE_MAX = 4096
-"""Compiled expressions kept; the least recently used goes first."""
+"""The size of the LRU cache of compiled expressions."""
 
 
 class ExpressionToken(NamedTuple):
@@ -76,11 +77,11 @@ _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", "/": "/", "\\
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)", re.DOTALL)
 _COMPARISONS = ("==", "!=", "<=", ">=", "<", ">")
 _WORD = re.compile(r"[\w$]+(?:-[\w$]+)*")
-"""What people write behind a point as if it were a name: `my-step`, `1`, `größe`."""
+"""Matches a word that users may write after a dot as if it were an identifier: `my-step`, `1`, `größe`."""
 
 
 class StepReference(NamedTuple):
-    """Where an expression names a step: `.total` in `node.total`, `"my-step"` in `node["my-step"]`."""
+    """The span where an expression names a step: `.total` in `node.total`, or `"my-step"` in `node["my-step"]`."""
 
     step_id: str
     start: int
@@ -88,18 +89,26 @@ class StepReference(NamedTuple):
 
 
 class Composition(NamedTuple):
-    """How a part of an expression makes its value of others: `+`, `?` (a condition and two of them) or `??`. A text
-    that is written out has the sign `text`, and none."""
+    """The operator and operands of a subexpression: `+`, `?` (a condition and two branches) or `??`.
+
+    A string literal has the sign `text` and no parts.
+    """
 
     sign: str
     parts: tuple[Closure, ...] = ()
 
 
 class CompiledExpression(NamedTuple):
-    """An expression ready to run. `nodes`: ids that `node.<id>` names; `names`: other free names; `secrets`: names that
-    `secrets.<name>` reads; `begins_with_sign`: it compares the current value, as `> 5` does; `words`: what stands
-    behind the point of a first name and is no name, as `my-step` in `node.my-step`: (`node`, `my-step`); `joined`: how
-    its parts make texts of each other; `unfilled`: parameters that get no value, and mean what they mean outside."""
+    """A compiled expression, with the results of its static analysis.
+
+    - `nodes`: the step IDs that it reads as `node.<id>`.
+    - `names`: its other free names.
+    - `secrets`: the names that it reads as `secrets.<name>`.
+    - `begins_with_sign`: whether it compares the current value, as `> 5` does.
+    - `non_identifier_fields`: pairs such as (`node`, `my-step`) for `node.my-step`.
+    - `compositions`: how its subexpressions combine into strings.
+    - `unfilled`: lambda parameters that receive no value, and so resolve in the outer scope.
+    """
 
     text: str
     run: Closure
@@ -113,7 +122,7 @@ class CompiledExpression(NamedTuple):
     unfilled: frozenset[str] = frozenset()
 
     def evaluate(self, scope: ExpressionScope) -> Value:
-        """The value. Raises ExpressionError with the place in the text."""
+        """Evaluate the expression. Raises `ExpressionError` with the position in the text."""
         try:
             return self.run(scope)
         except ExpressionError as error:
@@ -124,7 +133,7 @@ class CompiledExpression(NamedTuple):
             raise ExpressionError("the values nest too deeply for this expression", None, self.text) from None
 
     def condition(self, scope: ExpressionScope) -> bool:
-        """The value, which must be true or false."""
+        """Evaluate the expression, and require a boolean result."""
         value = self.evaluate(scope)
         if value is True or value is False:
             return value
@@ -135,7 +144,7 @@ class CompiledExpression(NamedTuple):
 
 @lru_cache(CACHE_MAX)
 def compile_expression(text: str) -> CompiledExpression:
-    """Read an expression. Raises ExpressionError with the position of what is wrong. Cached by text."""
+    """Compile an expression, with caching. Raises `ExpressionError` with the position of the error."""
     parser, run = _parse(text)
     return CompiledExpression(
         text,
@@ -152,13 +161,16 @@ def compile_expression(text: str) -> CompiledExpression:
 
 
 def references_in(text: str) -> list[StepReference]:
-    """The places where an expression names steps, in their order. Raises ExpressionError, as `compile_expression`."""
+    """Return the step references of an expression in source order. Raises `ExpressionError` if it is invalid."""
     return _parse(text)[0].references
 
 
 def fields_read_in(text: str, roots: Collection[str]) -> list[tuple[str, StepReference | None]]:
-    """The places where an expression reads one of these names, with the field that it takes, as a step is in a
-    Reference; None where it takes all, or computes which. Raises ExpressionError, as `compile_expression`."""
+    """Return each use of one of the `roots` in an expression, with the field that is read from it.
+
+    The field's name is in `step_id`. The field is None if the root is read as a whole or with a computed key. Raises
+    `ExpressionError` if the expression is invalid.
+    """
     parser = _parse(text)[0]
     found: list[tuple[str, StepReference | None]] = []
     for at in parser.free_at:
@@ -206,7 +218,7 @@ def _tokenize(text: str) -> list[ExpressionToken]:
 
 
 def _bracket_notation(text: str, position: int) -> str:
-    """How the word at a place is written that is no name: `inputs["größe"]`."""
+    """Return the bracket notation for the non-identifier at a position, such as `inputs["größe"]`."""
     start = position
     while start and (text[start - 1].isalnum() or text[start - 1] in "_$-"):
         start -= 1
@@ -218,7 +230,7 @@ def _bracket_notation(text: str, position: int) -> str:
 
 
 class ExpressionParser:
-    """Recursive descent; each method returns the closure of what it read."""
+    """A recursive descent parser. Each rule returns the closure for the text that it parsed."""
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -229,8 +241,8 @@ class ExpressionParser:
         self.references: list[StepReference] = []
         self.secrets: set[str] = set()
         self.free_names: set[str] = set()
-        self.free_at: list[int] = []  # their tokens
-        self.bound: list[str] = []  # parameters of the functions around the current place
+        self.free_at: list[int] = []  # The token indexes of the free names.
+        self.bound: list[str] = []  # The parameters of the enclosing lambdas.
         self.begins_with_sign = False
         self.calls: set[FunctionCall] = set()
         self.non_identifier_fields: set[tuple[str, str]] = set()
@@ -275,7 +287,7 @@ class ExpressionParser:
         found = "the end" if token.kind == "end" else repr(token.value)
         return ExpressionError(f"{expected}, found {found}", token.position, self.text)
 
-    # --- levels of binding
+    # --- Precedence levels
 
     def parse(self) -> Closure:
         token = self.tokens[0]
@@ -426,12 +438,12 @@ class ExpressionParser:
         return run
 
     def word_at(self, name: ExpressionToken) -> str:
-        """The name with the hyphens behind it: people mean `first-name` as one."""
+        """Return the name with any hyphenated continuation, because users mean `first-name` as one word."""
         found = _WORD.match(self.text, name.position)
         return found[0] if found else name.value
 
     def node_reference(self) -> Closure | None:
-        """`node.<id>` and `node["id"]`: a finished step's result; the id is noted, for the order of steps."""
+        """Parse `node.<id>` or `node["id"]`, and record the ID so that the planner can order the steps."""
         if not self.peek_word("node") or "node" in self.bound:
             return None
         after = self.tokens[self.at + 1]
@@ -460,7 +472,7 @@ class ExpressionParser:
         return _node(step_id, position)
 
     def number_as_id(self) -> Closure:
-        """`node.1`: no name. The planner, which knows the steps, says how it is written."""
+        """Parse the invalid form `node.1`. The planner knows the steps, so it suggests the correct form."""
         position, start = self.take().position, self.tokens[self.at].position + 1
         found = _WORD.match(self.text, start)
         assert found is not None, "a digit stands there"
@@ -471,7 +483,7 @@ class ExpressionParser:
         return _node(found[0], position)
 
     def secret_reference(self) -> Closure | None:
-        """`secrets.<name>`: what is kept sealed; the name is noted, for who runs the step to be given it."""
+        """Parse `secrets.<name>`, and record the name so that the runner is given that secret."""
         if not self.peek_word("secrets") or "secrets" in self.bound:
             return None
         position = self.take().position
@@ -483,7 +495,7 @@ class ExpressionParser:
         return _secret(name.value, position, self.fields_ahead())
 
     def fields_ahead(self) -> list[str]:
-        """Of the path that follows, as far as it is written out."""
+        """Return the literal field names of the path that follows, without consuming tokens."""
         found, at = [], self.at
         while len(ahead := self.tokens[at : at + 3]) == 3 and ahead[0].kind == "sign":
             sign, name, after = ahead
@@ -566,7 +578,7 @@ class ExpressionParser:
             raise ExpressionError(error.reason, name.position, self.text) from None
 
     def text_at(self, start: int, end: int) -> str | None:
-        """The text that stands there, if there is nothing else."""
+        """Return the string if the token range is a single string literal, else None."""
         token = self.tokens[start]
         return _unquote(token, self.text) if token.kind == "text" and end == start + 1 else None
 
@@ -581,7 +593,7 @@ class ExpressionParser:
         return LambdaFunction(parameters, body, self.at - start)
 
     def parameters(self) -> tuple[str, ...] | None:
-        """`x =>` or `(x, i) =>` when that is what stands here."""
+        """Parse the lambda parameters `x =>` or `(x, i) =>`, or return None if there are none here."""
         at = self.at
         names: list[str] = []
         if self.tokens[at].kind == "name":
@@ -622,7 +634,7 @@ def _unquote(token: ExpressionToken, text: str) -> str:
     if "\\" not in inner:
         return inner
     unescaped = _ESCAPE.sub(replace, inner)
-    # two escapes may spell one character beyond the basic plane; a half of one is no character
+    # Join surrogate pairs into one character, and replace lone surrogates.
     return unescaped.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
 
 
@@ -661,7 +673,7 @@ def _name(name: str, position: int, text: str) -> Closure:
 
 
 def _hyphen_hint(text: str, position: int, current: Value) -> str:
-    """How a field is written that has a hyphen, if the name at this place is a part of one."""
+    """Return a hint about bracket notation if the name at this position is part of a hyphenated field."""
     start = position
     while start and (text[start - 1].isalnum() or text[start - 1] in "_$-"):
         start -= 1
@@ -714,7 +726,9 @@ def _secret(name: str, position: int, fields: list[str]) -> Closure:
 
 
 def _current_number(scope: ExpressionScope) -> Value:
-    """The left side of a condition that begins with its sign: the current value, or what its `value` fields wrap."""
+    """Return the implicit left operand of a condition such as `> 5`: the current value, unwrapped from
+    `value` fields.
+    """
     value = scope.current
     while type(value) is dict and "value" in value:
         value = value["value"]
@@ -724,7 +738,10 @@ def _current_number(scope: ExpressionScope) -> Value:
 def _field(
     target: Closure, name: str, position: int, hyphenated: tuple[str, str] | None, *, optional: bool
 ) -> Closure:
-    """`meant`: the word that the name begins, and how it is written."""
+    """Build the closure for a field access.
+
+    If the name starts a longer word, `hyphenated` holds that word and its bracket notation, for the error message.
+    """
 
     def run(scope: ExpressionScope) -> Value:
         value = target(scope)
@@ -921,7 +938,7 @@ def _apply_checked(sign: str, first: Value, second: Value, scope: ExpressionScop
 
 
 # Comparisons, sums and products of two floats are the body of most filters and maps, so they have their own closures
-# (0.25 us less per element than the general one; benchmarks/language.py). They skip `weigh` only for `>` and `*`,
+# (0.25 us less per element than the general one; benchmarks/language.py). They skip `charge_work` only for `>` and `*`,
 # because all replicas must count the work of a policy key in the same way.
 
 

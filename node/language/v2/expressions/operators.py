@@ -1,5 +1,6 @@
-"""What the operators of level 2 do to values. Numbers are numbers, texts are texts, and nothing is converted silently
-but a number or boolean that is added to a text.
+"""Implements the operators of language version 2.
+
+Values are not converted implicitly, except that a scalar is converted when it is added to a string.
 """
 
 from __future__ import annotations
@@ -56,18 +57,16 @@ FIELDS_OF_BYTES: Mapping[str, Callable[[Bytes], Value]] = {
     "size": lambda value: float(len(value.data)),
     "length": lambda value: float(len(value.data)),
 }
-"""What an expression reads behind a point."""
+"""The fields that an expression can read from a `Bytes` value."""
 
 
 def kind_name(value: Value) -> str:
-    """The name of a value's kind as level 2 shows it: number, text, boolean, null, array, object, date, bytes."""
+    """Return the user-facing type name: number, text, boolean, null, array, object, date or bytes."""
     return KIND_NAMES.get(type(value)) or ("array" if isinstance(value, list) else type(value).__name__)
 
 
 def to_plain_value(value: Value) -> Value:
-    """The value without the original's special carriers: what a level-1 step made becomes plain data, copied only
-    where something has to change.
-    """
+    """Convert the Go-specific types in the result of a version 1 step to plain data."""
     kind = type(value)
     if kind is float or kind is str or kind is bool or value is None:
         return value
@@ -90,16 +89,15 @@ def to_plain_value(value: Value) -> Value:
 
 
 def negative(value: Value) -> Value:
-    """`-x`."""
-    if (
-        type(value) is int and value and not emulate_release_0_1.get()
-    ):  # 0 has its sign of float64: policy keys show it
+    """Return `-value`."""
+    # Zero must become the float -0, which is visible in policy keys.
+    if type(value) is int and value and not emulate_release_0_1.get():
         return normalize_integer(-value)
     return -number(value, "-")
 
 
 def equal(left: Value, right: Value) -> bool:
-    """Deep equality; a boolean is never a number, "5" is never 5, and bytes are equal whatever they are called."""
+    """Compare deeply. A boolean never equals a number, "5" is not 5, and bytes are compared by content only."""
     left_kind, right_kind = type(left), type(right)
     if left_kind is right_kind:
         if left_kind is dict:
@@ -119,7 +117,7 @@ def equal(left: Value, right: Value) -> bool:
 
 
 def _coerce_numbers(left: Value, right: Value) -> tuple[Value, Value]:
-    """Two numbers of different kinds as two float64, if one is: it has lost its last digits already."""
+    """Convert both numbers to floats if one is a float, because that one has already lost its last digits."""
     return (
         (_as_float(left), _as_float(right))
         if float in (type(left), type(right)) and not emulate_release_0_1.get()
@@ -128,7 +126,7 @@ def _coerce_numbers(left: Value, right: Value) -> tuple[Value, Value]:
 
 
 def _apply_arithmetic(operation: Callable[[Any, Any], Any], left: Value, right: Value, sign: str) -> Value:
-    """Exact for two whole numbers, whatever their length. A float64 beyond 2**53 has lost digits, and is none."""
+    """Apply an operation, exactly if both operands are integers. A float beyond 2**53 does not count as one."""
     if not emulate_release_0_1.get():
         first, second = _exact_integer(left), _exact_integer(right)
         if first is not None and second is not None:
@@ -150,7 +148,7 @@ def _bounded(result: int) -> Value:
 
 
 def sum_numbers(values: Sequence[Value], add: Callable[[Iterable[float]], float] = math.fsum) -> Value:
-    """The sum of numbers, exact if all are whole; else by `add`."""
+    """Return the exact sum if all numbers are integers, and otherwise the result of `add`."""
     if int not in set(map(type, values)):
         result = float(add(values))
         if -_EXACT < result < _EXACT or emulate_release_0_1.get():
@@ -166,7 +164,7 @@ def sum_numbers(values: Sequence[Value], add: Callable[[Iterable[float]], float]
 
 
 def number(value: Value, what: str) -> float:
-    """The value as a float. Raises ExpressionError naming `what` for anything that is not a number."""
+    """Convert a number to a float. For any other value, raise an `ExpressionError` that names `what`."""
     kind = type(value)
     if kind is float:
         return value  # type: ignore[no-any-return]
@@ -200,7 +198,7 @@ def boolean(value: Value, what: str) -> bool:
 
 
 def number_text(value: float) -> str:
-    """A number as people write it, so 3.0 is `3`; NaN and the infinities by name."""
+    """Format a number for users: 3.0 becomes `3`, and NaN and infinity are spelled out."""
     if 1e-15 <= abs(value) < 1e-6 and not emulate_release_0_1.get():
         return f"{Decimal(repr(value)):f}"
     if math.isfinite(value):
@@ -209,7 +207,7 @@ def number_text(value: float) -> str:
 
 
 def scalar_text(value: Value) -> str | None:
-    """Text of a text, number, boolean or date, and of bytes that are UTF-8; None for other kinds."""
+    """Return the text of a string, number, boolean, date or UTF-8 bytes. Return None for anything else."""
     kind = type(value)
     if kind is str:
         return value  # type: ignore[no-any-return]
@@ -234,7 +232,7 @@ def scalar_text(value: Value) -> str | None:
 
 
 def json_text(value: Value) -> str:
-    """A value as JSON text, whole numbers in digits alone. Raises ValueError for what JSON cannot write."""
+    """Encode a value as JSON, with integers as plain digits. Raises `ValueError` if JSON cannot represent it."""
     plain_json = _whole_as_int(to_json(value))
     return json.dumps(plain_json, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
 
@@ -273,7 +271,7 @@ def add(left: Value, right: Value) -> Value:
 
 _NUMBERS = frozenset({float, int, Int64})
 _EXACT = float(INTEGER_EXACT_MAX)
-"""A result of floats below it has all its digits; one that is equal may have been rounded."""
+"""A float result below this magnitude is exact. One that equals it may have been rounded."""
 
 
 def _pair(left: Value, right: Value) -> str:
@@ -311,7 +309,7 @@ def divide(left: Value, right: Value) -> Value:
 
 
 def remainder(left: Value, right: Value) -> Value:
-    """Remainder with the sign of the left side, as in C and JavaScript."""
+    """Return the remainder with the sign of the left operand, as in C and JavaScript."""
     _check_numbers(left, right, "%")
     if right == 0:
         raise ExpressionError("division by zero")
@@ -342,7 +340,7 @@ def power(left: Value, right: Value) -> Value:
 
 
 def _integer_power(left: Value, right: Value) -> Value:
-    """Of two whole numbers; None for others, and where the result has too many digits."""
+    """Return the exact power of two integers, or None for other operands or a result with too many digits."""
     base, exponent = (
         (None, None) if emulate_release_0_1.get() else (_exact_integer(left), _exact_integer(right))
     )
@@ -370,7 +368,7 @@ def less_or_equal(left: Value, right: Value) -> bool:
 
 
 def _comparable_pair(left: Value, right: Value) -> tuple[Value, Value]:
-    """Both, ready to be compared. Raises ExpressionError for kinds that have no order."""
+    """Return both values in comparable form. Raises `ExpressionError` if their types cannot be ordered."""
     left_kind, right_kind = type(left), type(right)
     if left_kind is right_kind and (left_kind is float or left_kind is str or left_kind is datetime):
         return left, right
@@ -380,7 +378,7 @@ def _comparable_pair(left: Value, right: Value) -> tuple[Value, Value]:
 
 
 def contains(needle: Value, haystack: Value) -> bool:
-    """`needle in haystack`: an element of an array, a key of an object, a part of a text."""
+    """Evaluate `needle in haystack` for an array element, an object key or a substring."""
     if isinstance(haystack, list):
         return any(equal(needle, item) for item in haystack)
     if type(haystack) is str and type(needle) is str:

@@ -1,4 +1,4 @@
-"""What an expression sees while it is evaluated, and how an evaluation fails."""
+"""The scope, limits and errors of expression evaluation."""
 
 from __future__ import annotations
 
@@ -10,26 +10,29 @@ from node.language.runtime.signed_links import SignedLinkFactory
 from node.language.values import Bytes, Value
 
 CALLS_MAX = 1_000_000
-"""Function bodies (`x => …`) that one evaluation may run: bounds time where lists are nested in lists."""
+"""The most lambda calls in one evaluation. This limits the run time of nested iteration."""
 TEXT_LENGTH_MAX = 4 * 1024 * 1024
-"""Characters of a text that an expression may build: stops doubling in a loop long before memory ends."""
+"""The longest string that an expression may build. This stops repeated doubling before memory runs out."""
 LIST_LENGTH_MAX = 1_000_000
-"""Elements of an array that an expression may build, for the same reason."""
+"""The longest array that an expression may build, to limit memory use."""
 WEIGHED_DEPTH_MAX = 100
-"""Levels of a value where work is bounded: how deep Python itself gets differs from version to version."""
+"""The deepest value allowed under a work limit. Python's own recursion limit varies between versions."""
 _TOO_MUCH = "the expression is too much work here"
 
 emulate_release_0_1: ContextVar[bool] = ContextVar("level2.as_before", default=False)
-"""True: functions answer as release 0.1.0 does, where it was wrong too. Some keys of policies are computed by all
-replicas, of whatever version, and must be the same (ADR 0011)."""
+"""If true, functions behave exactly as in release 0.1.0, including its bugs.
+
+All replicas compute some policy keys, and must agree on them whatever release they run (ADR 0011).
+"""
 emulate_release_0_2: ContextVar[bool] = ContextVar("level2.as_in_0_2", default=False)
-"""True: as release 0.2.0 does, for the same reason."""
+"""If true, functions behave exactly as in release 0.2.0. See `emulate_release_0_1`."""
 
 
 class ExpressionError(ValueError):
-    """An expression that cannot be read or evaluated. `position` counts characters from 0; None: unknown.
+    """An expression cannot be parsed or evaluated. `position` is a 0-based character offset, or None.
 
-    A message that takes time may be a function: it is asked when somebody reads the text, which after `??` nobody does.
+    An expensive message may be passed as a function. It is called only if the message is read, which does not happen
+    when `??` handles the error.
     """
 
     def __init__(self, message: str | Callable[[], str], position: int | None = None, text: str = "") -> None:
@@ -40,7 +43,7 @@ class ExpressionError(ValueError):
 
     @property
     def reason(self) -> str:
-        """The message without its place."""
+        """Return the message without the position."""
         return self._message if isinstance(self._message, str) else self._message()
 
     def __str__(self) -> str:
@@ -51,7 +54,7 @@ class ExpressionError(ValueError):
 
 
 class MissingValue(ExpressionError):
-    """A name, field or element that is not there; `??` and `?.` turn it into null."""
+    """A name, field or element does not exist. `??` and `?.` treat this as null."""
 
 
 def _no_clock() -> datetime:
@@ -63,7 +66,7 @@ def _no_link(name: str, to: str = "", /) -> str:
 
 
 class SampleSecrets(dict[str, str]):
-    """Where nothing really runs every secret is there, and is three stars."""
+    """Placeholder secrets for evaluation outside a real run. Every secret exists and has the value `***`."""
 
     def __contains__(self, name: object) -> bool:
         return True
@@ -72,24 +75,24 @@ class SampleSecrets(dict[str, str]):
         return "***"
 
     def with_fields(self, name: str, fields: Sequence[str]) -> Value:
-        """The secret of which these fields are read, one in the other: a linked one may have any."""
+        """Return a placeholder with the given nested fields, because a secret in an external store may have any."""
         value: Value = self.field(name, fields)
         for field in reversed(fields):
             value = {field: value}
         return value
 
     def field(self, name: str, fields: Sequence[str]) -> str:
-        """What stands at the end of that path."""
+        """Return the placeholder at the end of a field path."""
         return self[name]
 
 
 def step_secret_key(name: str, step_id: str) -> str:
-    """Under which a task has a secret of one of its steps, where a store has given them different ones."""
+    """Return a task's key for a step-specific secret, used when a store gives its steps different values."""
     return f"{name} of {step_id}"
 
 
 def secrets_of(step_id: str, secrets: Mapping[str, Value]) -> dict[str, Value]:
-    """Those of a task as one of its steps reads them."""
+    """Return a task's secrets as one of its steps sees them."""
     return {name: secrets.get(step_secret_key(name, step_id), value) for name, value in secrets.items()}
 
 
@@ -98,12 +101,15 @@ FilledTexts = dict[str, list[tuple[str | None, Value]]]
 
 
 class ExpressionScope:
-    """Names of one evaluation. `current` is the current value: a bare name that is not in `names` is its field.
+    """The names and limits of one expression evaluation.
 
-    `nodes` are the results of finished steps (`node.<id>`), `secrets` those that this step may read (None: they are not
-    to be had here), `names` everything else (`input`, `item`, `inputs`, …). `link`: signal -> address for those who
-    send it. `calls_left`: function bodies that may still run; `work_left`: elements that functions and operators may
-    still go through, and tokens of function bodies that may still run, None for any number.
+    - `names`: `input`, `item`, `inputs` and the other top-level names.
+    - `current`: the current value. A bare name that is not in `names` is one of its fields.
+    - `nodes`: the results of finished steps, for `node.<id>`.
+    - `secrets`: the secrets that this step may read, or None if secrets are unavailable.
+    - `link`: creates the signed link for a signal.
+    - `calls_left`: the remaining number of lambda calls.
+    - `work_left`: the remaining budget of processed elements and lambda body tokens, or None for no limit.
     """
 
     __slots__ = (
@@ -142,7 +148,7 @@ class ExpressionScope:
         self.warnings = set() if warnings is None else warnings  # See `numeric_strings.py`.
 
     def count_call(self, size: int) -> None:
-        """A function body of so many tokens runs."""
+        """Charge one call of a lambda whose body has `size` tokens."""
         self.calls_left -= 1
         if self.calls_left < 0:
             raise ExpressionError("the expression runs too many function bodies; split the work")
@@ -152,7 +158,7 @@ class ExpressionScope:
                 raise ExpressionError(_TOO_MUCH)
 
     def charge_work(self, *values: Value) -> None:
-        """Take these values, with all that is in them, from `work_left`. Raises ExpressionError where it is used up."""
+        """Deduct the deep size of the values from `work_left`. Raises `ExpressionError` if it runs out."""
         left = (self.work_left or 0) - 1
         level: list[Value] = list(values)
         for _ in range(WEIGHED_DEPTH_MAX):
@@ -179,7 +185,7 @@ Closure = Callable[[ExpressionScope], Value]
 
 
 class LambdaFunction:
-    """`(x, i) => body`: called by functions such as map with the arguments that it names. `size`: tokens of `body`."""
+    """A lambda `(x, i) => body` that is passed to a function such as `map`. `size` is the token count of `body`."""
 
     __slots__ = ("body", "parameters", "size")
 
@@ -189,7 +195,7 @@ class LambdaFunction:
         self.size = size
 
     def caller(self, scope: ExpressionScope) -> Callable[..., Value]:
-        """A Python function; its names live in `scope.names` only while it runs."""
+        """Return a Python callable for the lambda. Its parameters are in `scope.names` only during a call."""
         names, body, parameters, size = scope.names, self.body, self.parameters, self.size
 
         def call(*values: Value) -> Value:

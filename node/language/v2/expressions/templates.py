@@ -1,7 +1,7 @@
-"""`{{ expression }}` in any string of a step's data, at level 2.
+"""Compiles `{{ expression }}` templates in the strings of a step's data, for language version 2.
 
-A string that is one template keeps the kind of its value; a template among other text is put in as text. Objects and
-arrays are gone through; keys are left alone. `{{ "{{" }}` writes two braces.
+A string that is a single template keeps the type of its value. A template within other text is converted to text.
+Objects and arrays are processed recursively, except for keys. Write `{{ "{{" }}` for two literal braces.
 """
 
 from __future__ import annotations
@@ -16,19 +16,22 @@ from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.values import Bytes, Value, json_form
 
 _BRACE_OR_STRING = re.compile(r"[{}]|\"[^\"\\]*(?:\\.[^\"\\]*)*\"?|'[^'\\]*(?:\\.[^'\\]*)*'?", re.DOTALL)
-"""The braces of an expression, and what hides them: a text in quotes, which may lack its last one."""
+"""Matches a brace, or a possibly unterminated string literal, inside which braces do not count."""
 
 
 class DataTemplate(NamedTuple):
-    """A piece of data with templates in it, ready to fill in. `expressions` are all that it holds."""
+    """Compiled data that contains templates. `fill` renders it, and `expressions` lists all its expressions."""
 
     fill: Callable[[ExpressionScope], Value]
     expressions: tuple[CompiledExpression, ...]
 
 
 class StepData(dict[str, Any]):
-    """The data of a level-2 step. `template` fills in its texts, None: there are none. `secrets` are those it reads;
-    `has_links`: it makes addresses for signals."""
+    """The data of a version 2 step.
+
+    `template` renders it, and is None if it has no templates. `secrets` lists the secrets that it reads, and
+    `has_links` says whether it creates signed links.
+    """
 
     __slots__ = ("expressions", "has_links", "secrets", "template")
 
@@ -46,14 +49,14 @@ class StepData(dict[str, Any]):
 
 
 def compile_template(data: Any) -> DataTemplate | None:
-    """The template of a piece of data, None when it holds none. Raises ExpressionError with the place."""
+    """Compile the templates in data, or return None if it has none. Raises `ExpressionError` with the position."""
     expressions: list[CompiledExpression] = []
     fill = _compile(data, expressions)
     return None if fill is None else DataTemplate(fill, tuple(expressions))
 
 
 def with_fields(template: DataTemplate | None, fields: Mapping[str, DataTemplate]) -> DataTemplate | None:
-    """The template of an object with further fields, whose templates are filled in by rules of their own."""
+    """Extend an object's template with fields that have their own rendering rules."""
     if not fields:
         return template
     own = DataTemplate(lambda scope: {name: field.fill(scope) for name, field in fields.items()}, ())
@@ -113,7 +116,7 @@ def _compile_text(
 
 
 def split_template(text: str) -> list[str | CompiledExpression]:
-    """The templates of a text, and what stands between them. Raises ExpressionError with the place."""
+    """Split a string into literal text and compiled expressions. Raises `ExpressionError` with the position."""
     pieces: list[str | CompiledExpression] = []
     end = 0
     for start, stop in expression_spans(text):
@@ -127,8 +130,7 @@ def split_template(text: str) -> list[str | CompiledExpression]:
 
 
 def expression_spans(text: str) -> Iterator[tuple[int, int]]:
-    """Where the expressions of a text begin and end, inside of their braces. Raises ExpressionError for braces that
-    stay open."""
+    """Yield the (start, end) of each expression inside its braces. Raises `ExpressionError` for unclosed braces."""
     end = 0
     while (start := text.find("{{", end)) >= 0:
         stop = _end_of(text, start)
@@ -137,7 +139,7 @@ def expression_spans(text: str) -> Iterator[tuple[int, int]]:
 
 
 def _end_of(text: str, start: int) -> int:
-    """Where the `}}` stands that ends the template at `start`: behind the objects of its expression."""
+    """Return the offset of the `}}` that closes the template at `start`, skipping nested object literals."""
     depth, hint = 0, ""
     for found in _BRACE_OR_STRING.finditer(text, start + 2):
         token = found[0]
@@ -152,7 +154,7 @@ def _end_of(text: str, start: int) -> int:
 
 
 def to_template_text(value: Value) -> str:
-    """A value inside a text: null is nothing, arrays and objects are JSON."""
+    """Convert a value for insertion into a string. Null becomes "", and arrays and objects become JSON."""
     if value is None:
         return ""
     text = scalar_text(value)

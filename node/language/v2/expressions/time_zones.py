@@ -1,8 +1,7 @@
-"""Time zones by their IANA names, such as `Asia/Bangkok`.
+"""Looks up time zones by IANA name, such as `Asia/Bangkok`.
 
-Their rules come from the package `tzdata` and never from the files of the host: nodes with the same packages agree. A
-time on the calendar that a clock change skips counts as the clock before the change says (02:30 is 03:30), and of two
-that it repeats the first one is meant.
+The rules come from the `tzdata` package, never from the host, so nodes with the same packages agree. A local time that
+a clock change skips uses the earlier offset (02:30 becomes 03:30). A repeated local time means its first occurrence.
 """
 
 from __future__ import annotations
@@ -18,13 +17,13 @@ from node.language.v2.expressions.scope import ExpressionError
 
 @cache
 def zone_names() -> frozenset[str]:
-    """All names that there are, also the old ones."""
+    """Return all zone names, including deprecated ones."""
     return frozenset((files("tzdata") / "zones").read_text("utf-8").split())
 
 
 @lru_cache(1024)
 def zone_of(name: str) -> ZoneInfo:
-    """Raises ExpressionError."""
+    """Return the zone with this name. Raises `ExpressionError` if it is unknown."""
     if name not in zone_names():
         known = {known.lower(): known for known in sorted(zone_names())}
         suggestions = get_close_matches(name[:100].lower(), known, n=1)
@@ -39,12 +38,15 @@ def zone_of(name: str) -> ZoneInfo:
 
 
 def with_offset(instant: datetime, zone: ZoneInfo) -> datetime:
-    """The same moment with the offset that the zone then has. RFC 3339 writes whole minutes, and before 1972 some
-    offsets had seconds: rounded up, midnight stays in its day."""
+    """Return the same instant with the zone's UTC offset at that time.
+
+    RFC 3339 allows only whole minutes, but some offsets before 1972 had seconds. They are rounded up, so that midnight
+    stays on the same day.
+    """
     offset = instant.astimezone(zone).utcoffset() or timedelta()
     return instant.astimezone(timezone(-(-offset // timedelta(minutes=1)) * timedelta(minutes=1)))
 
 
 def from_local_time(local_time: datetime, zone: ZoneInfo) -> datetime:
-    """The moment at which the clocks of the zone show this (`wall` has no zone), with the offset of then."""
+    """Convert a naive local time in the zone to an instant with the matching UTC offset."""
     return with_offset(local_time.replace(tzinfo=zone, fold=0).astimezone(UTC), zone)

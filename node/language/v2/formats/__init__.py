@@ -1,12 +1,16 @@
-"""What `parse` and `format` read and write at level 2; level 1 has its own (workflow/steps/data.py).
+"""The data formats of the `parse` and `format` steps in language version 2.
 
-`parsing.py` and `formatting.py` are the two steps: start there. `csv_reading.py` and `excel.py` find rows, `tables.py`
-makes a table of them, `columns.py` says which of their cells are numbers, `declared.py` and `declared_dates.py` read
-what `types` says, and `summaries.py` tells units and totals from records. `csv_writing.py`, `yaml_writing.py` and
-`xml_values.py` have their formats, `findings.py` what `validate` warns of. `headers.py` checks that the first row is a
-header, and `table_storage.py` stores the columns and tracks their size.
+Start with `parsing.py` and `formatting.py`, which implement the two steps. Version 1 has its own code in
+node/language/steps/data.py.
 
-Nothing here guesses in silence: what a text does not tell is an error that names the line and the option that tells it.
+- `csv_reading.py` and `excel.py` read rows, and `tables.py` builds a table from them.
+- `headers.py` checks that the first row is a header, and `summaries.py` detects rows of units and totals.
+- `columns.py` infers column types. `typed_columns.py` and `date_columns.py` apply the `types` option.
+- `table_storage.py` stores the columns and tracks their size.
+- `csv_writing.py`, `yaml_writing.py` and `xml_values.py` handle their formats.
+- `lint.py` has the validation warnings.
+
+Ambiguous input is never resolved silently. It causes an error that names the line and the option to set.
 """
 
 from __future__ import annotations

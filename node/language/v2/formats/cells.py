@@ -1,4 +1,4 @@
-"""What all types that may be said of a column have in common."""
+"""Errors and helpers that all declared column types share."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _SIGNS: Final = str.maketrans("\u2212\u2013\u2014\u2019", "---'")
 
 
 class InvalidCell(ValueError):
-    """A cell is not what `types` says of its column."""
+    """A cell does not match the type that `types` declares for its column."""
 
     def __init__(self, cell: str, reason: str) -> None:
         super().__init__(reason)
@@ -22,7 +22,7 @@ class ResultTooLarge(Exception):
 
 
 def to_ascii_digits(cell: str) -> str:
-    """With the digits, spaces and signs that programs write, for those of other scripts and of word processors."""
+    """Convert digits, spaces and signs from other scripts and word processors to ASCII."""
     if cell.isascii():
         return cell
     text = unicodedata.normalize("NFKC", cell).translate(_SIGNS)

@@ -1,9 +1,8 @@
-"""What the cells of a column are: all numbers, all true or false, or all texts.
+"""Infers whether a column holds numbers, booleans or text.
 
-A column is numbers only when each cell is written as a number is: `01067`, `+49301234`, `1e5` and `NaN` are texts,
-and so is every cell beside them. `12.50` is a number, since prices are: texts would be joined where they are to be
-added, from the first day on which a price ends in 0. A column that turns out to be texts after a million rows gets
-its texts back from the numbers.
+A column is numeric only if every cell is a plain decimal number. `01067`, `+49301234`, `1e5` and `NaN` make the whole
+column text. `12.50` does count as a number. Otherwise, the first price that ends in 0 would turn additions into
+concatenations. If a column turns out to be text after many rows, its earlier cells are restored as text.
 """
 
 from __future__ import annotations
@@ -19,27 +18,29 @@ from node.language.values import Value, from_json
 
 _FLOATS: Final = msgspec.json.Decoder(list[float])
 _NO_PLAIN_NUMBERS: Final = ("e", "E", "-0,", " ", "\t", "\n", "\r")
-"""What JSON has beside numbers that are written out."""
-_DIGITS_OF_FLOAT: Final = 15  # so many are the same after float64
+"""Substrings that a JSON array of numbers may contain, but plain decimal numbers may not."""
+_DIGITS_OF_FLOAT: Final = 15  # This many digits always survive conversion to float64.
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?", re.ASCII)
-DIGITS_MAX: Final = 4000  # Python reads no longer whole numbers
+DIGITS_MAX: Final = 4000  # Python cannot parse much longer integers.
 _NO_VALUE: Final = frozenset({"", "null"})
 _BOOLEANS: Final = {"true": True, "false": False, "": "", "null": None}
 
 
 class InferredColumn:
-    """The cells of one column, which come block by block."""
+    """Infers the type of one column and converts its cells, block by block."""
 
     __slots__ = ("_earlier", "is_text", "kind")
 
     def __init__(self) -> None:
         self.is_text = False
-        self.kind = ""  # number | boolean; "": nothing but empty cells so far
-        self._earlier: list[str] = []  # cells as they stood, with commas between; none has a comma
+        self.kind = ""  # number | boolean, or "" while all cells are empty.
+        self._earlier: list[str] = []  # The original cells, joined by commas. No cell contains one.
 
     def values(self, cells: Sequence[str]) -> Sequence[Value]:
-        """What the next cells are. When it returns texts, and `is_text` has become true, earlier values were texts too:
-        `earlier` has them."""
+        """Convert the next block of cells.
+
+        If `is_text` becomes true, the caller must replace the earlier values with `earlier_cells`.
+        """
         joined = ",".join(cells)
         if self.kind != "boolean" and (numbers := _numbers(cells, joined)) is not None:
             if not self.kind and not _NO_VALUE.issuperset(cells):
@@ -58,17 +59,17 @@ class InferredColumn:
         return cells
 
     def earlier_cells(self, values: Sequence[Value]) -> Sequence[str]:
-        """The cells that the values before were made of."""
+        """Return the original text of the cells that were already converted."""
         return ",".join(self._earlier).split(",")
 
 
 def is_number(cell: str) -> bool:
-    """Whether a cell alone would be a number."""
+    """Return whether a cell would be read as a number on its own."""
     return bool(cell) and _number(cell) is not None
 
 
 def _numbers(cells: Sequence[str], joined: str) -> Sequence[Value] | None:
-    """The numbers of cells, which `joined` has with commas between; None: not all are written as numbers."""
+    """Convert cells to numbers, or return None if any is not one. `joined` is the cells joined by commas."""
     plain = plain_numbers(cells, joined)
     if plain is not None:
         return plain
@@ -82,7 +83,10 @@ def _numbers(cells: Sequence[str], joined: str) -> Sequence[Value] | None:
 
 
 def plain_numbers(cells: Sequence[str], joined: str) -> Sequence[Value] | None:
-    """The same all at once, by a decoder of JSON: a sixth of the time of `float`. None: one by one tells."""
+    """Convert all cells at once with a JSON decoder, which is six times faster than `float`.
+
+    Returns None if the cells must be checked individually.
+    """
     filled = cells
     if "" in cells:
         filled = [cell for cell in cells if cell]
@@ -103,7 +107,7 @@ def plain_numbers(cells: Sequence[str], joined: str) -> Sequence[Value] | None:
 
 
 def _number(cell: str) -> Value:
-    """The number that is written as the cell stands; None: there is none."""
+    """Return the number that the cell spells exactly, or None."""
     if len(cell) > DIGITS_MAX or not _NUMBER.fullmatch(cell):
         return None
     if "." not in cell:

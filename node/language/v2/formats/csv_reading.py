@@ -1,7 +1,7 @@
-"""The table in a text of separated values (RFC 4180), as spreadsheets, databases and people save it.
+"""Reads a table from delimited text (RFC 4180), as spreadsheets, databases and people write it.
 
-The text tells by itself what separates its cells. Python's `csv` reads what has quotes, by blocks of whole rows: beside
-the text and the result only a block is in memory.
+The delimiter is detected automatically. Python's `csv` module handles complex quoting. The text is read in blocks of
+whole rows, so only one block is in memory in addition to the text and the result.
 """
 
 from __future__ import annotations
@@ -32,16 +32,15 @@ from node.language.values import Value
 DELIMITERS: Final = (",", ";", "\t", "|")
 _SAMPLE_CHARS: Final = 1 << 16
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=(.)"?[ \t,;]*(?:\r\n|\n|\r|\Z)', re.IGNORECASE)
-_BLOCK_CHARS: Final = 1 << 14  # the rows of a block stay in the cache of a processor
+_BLOCK_CHARS: Final = 1 << 14  # A block of this size fits in the CPU cache.
 _BLOCK_ROWS_MIN, _WIDE_BLOCK_CHARS = 100, 1 << 22
-"""Of a table with thousands of columns: each of them costs some time in each block."""
+"""Tables with thousands of columns use larger blocks, because each column has a fixed cost per block."""
 _LINE_END: Final = re.compile(r"\r\n|\n|\r")
 _COMMA_BETWEEN_NAMES: Final = re.compile(r",\S")  # A comma inside a name has a space after it: `price, EUR`.
 _DELIMITER_NAMES: Final = {",": "a comma", ";": "a semicolon", "\t": "a tab", "|": "a bar"}
 
-csv.field_size_limit(
-    sys.maxsize if sys.maxsize < 2**31 else 2**31 - 1
-)  # of the process; a text is bounded already
+# This is process-wide. The size of the text is already limited.
+csv.field_size_limit(sys.maxsize if sys.maxsize < 2**31 else 2**31 - 1)
 
 
 def read_csv(
@@ -54,9 +53,9 @@ def read_csv(
 def read_csv_table(
     text: str, options: TableOptions, *, delimiter: str | None = None, likely: str = ","
 ) -> ColumnarTable:
-    """The rows of the table, by the names of its columns. `likely` is the delimiter of a text that does not tell.
+    """Read a table whose rows are keyed by column name.
 
-    Raises TableWrong.
+    `likely` is the delimiter to use if none is detected. Raises `InvalidTable`.
     """
     if delimiter is not None and delimiter in '"\r\n\0':
         raise InvalidTable(f"{delimiter!r} cannot separate cells")
@@ -82,7 +81,7 @@ def _offset_of_line(text: str, number: int) -> int:
 
 
 def looks_like_table(text: str) -> bool:
-    """Whether a text of several lines has columns."""
+    """Return whether the text has several lines with delimited columns."""
     sample = text[:_SAMPLE_CHARS]
     return (
         _SEPARATOR_LINE.match(sample) is not None
@@ -131,21 +130,20 @@ def _sample_rows(text: str, delimiter: str, skipped: Set[int]) -> Iterator[CellR
 
 
 _QUOTED_PLACEHOLDER: Final = "\0"
-"""Where a cell in quotes was."""
+"""Replaces a quoted cell while a block is split."""
 _SPACES_MAX: Final = 8
-"""Around a cell; more take too many rounds."""
+"""The most passes for trimming spaces around cells. Each pass removes one space."""
 
 
 def _plain_block(text: str, delimiter: str) -> _PlainBlock | None:
-    """Rows whose cells are what stands between the delimiters, once those in quotes are taken out. None: `csv` has to
-    read them."""
+    """Prepare a block for fast splitting by extracting its quoted cells. Return None if it needs the `csv` module."""
     if _QUOTED_PLACEHOLDER in text or delimiter == " ":
         return None
     quoted: list[str] = []
     if '"' in text:
         plain, quoted = _split_at_quotes(text)
         if len(plain) == len(quoted) or not _quotes_enclose_cells(plain, {delimiter, "\n", "\r"}):
-            return None  # a quote is open, or stands within a cell
+            return None  # A quote is unclosed, or is in the middle of a cell.
         text = _QUOTED_PLACEHOLDER.join(plain)
     if "\r" in text:
         text = text.replace("\r\n", "\n")
@@ -156,7 +154,7 @@ def _plain_block(text: str, delimiter: str) -> _PlainBlock | None:
 
 
 def _quotes_enclose_cells(plain: Sequence[str], edges: Set[str]) -> bool:
-    """Whether there is nothing but spaces between quotes and the edges of their cells."""
+    """Return whether only spaces separate the quotes from the boundaries of their cells."""
     first, *inner, last = plain
     between = set(inner)
     return (
@@ -167,7 +165,7 @@ def _quotes_enclose_cells(plain: Sequence[str], edges: Set[str]) -> bool:
 
 
 def _split_at_quotes(text: str) -> tuple[list[str], list[str]]:
-    """What stands outside of quotes, and in each pair of them. As many of both: the last one is open."""
+    """Return the unquoted parts and the quoted parts. If their counts are equal, the last quote is unclosed."""
     parts = text.split('"')
     plain, quoted = parts[::2], parts[1::2]
     if "" not in plain[1:-1] or len(plain) == len(quoted):
@@ -178,12 +176,12 @@ def _split_at_quotes(text: str) -> tuple[list[str], list[str]]:
             outside.append(between)
             inside.append(further)
         else:
-            inside[-1] += f'"{further}'  # a quote that is written twice
+            inside[-1] += f'"{further}'  # An escaped (doubled) quote.
     return [*outside, plain[-1]], inside
 
 
 def _trimmed(text: str, delimiter: str) -> str | None:
-    """Without spaces around cells; None: there are too many."""
+    """Remove the spaces around cells, or return None if there are too many."""
     for _ in range(_SPACES_MAX):
         has_spaces = False
         for edge in (delimiter, "\n"):
@@ -196,7 +194,7 @@ def _trimmed(text: str, delimiter: str) -> str | None:
 
 
 class _PlainBlock:
-    """Lines that are rows. Split all at once, which takes a third of the time of `csv`."""
+    """A block with one row per line. It is split all at once, which is three times faster than `csv`."""
 
     def __init__(self, text: str, quoted: Sequence[str], delimiter: str) -> None:
         self._text = text
@@ -241,18 +239,18 @@ def _line_count(row: CellRow) -> int:
 
 
 class _CsvRows:
-    """A text as the source of a table (tables.py)."""
+    """Provides the rows of delimited text to `tables.py`."""
 
     def __init__(self, text: str, start: int, delimiter: str) -> None:
         self._text = text
         self._start = start
         self._delimiter = delimiter
         self._line_end = "\n" if "\n" in text else "\r"
-        self._counted = 0, 1  # a place, and its line
+        self._counted = 0, 1  # A cached offset and its line number.
         self.between = _DELIMITER_NAMES.get(delimiter, repr(delimiter))
 
     def blocks(self) -> Iterator[tuple[int, RowBlock]]:
-        """Rows that stand together, with the place of the first one."""
+        """Yield each block of rows with its offset in the text."""
         at, size = self._start, _BLOCK_CHARS
         while at < len(self._text):
             end = self._end_of_block(at, size)
@@ -275,7 +273,7 @@ class _CsvRows:
         return end
 
     def _quoted(self, block: str) -> Iterator[CellRow]:
-        """The rows of any text. Spaces around a cell are left out, those in its quotes stay. Raises csv.Error."""
+        """Parse rows with `csv`, and trim the spaces outside quotes. Raises `csv.Error`."""
         delimiter = self._delimiter
         if f" {delimiter}" in block or " \n" in block or " \r" in block or block[-1] == " ":
             end = re.escape(delimiter)

@@ -1,6 +1,6 @@
-"""Rows as CSV text that programs and spreadsheets read back as it was.
+"""Writes rows as CSV that programs and spreadsheets read back unchanged.
 
-Cells are written by columns, since those of one kind are written, and looked through, all at once.
+Cells are processed by column, because values of one type can be formatted and scanned in bulk.
 """
 
 from __future__ import annotations
@@ -17,10 +17,13 @@ from node.language.values import Value
 
 _BLOCK_ROWS: Final = 1000
 _NEEDS_QUOTES: Final = re.compile(r'["\r\n]|^\s|\s$|^\\\.$')
-"""Beside the delimiter. Readers leave out spaces around a cell; `\\.` ends the data of a PostgreSQL COPY."""
+"""Matches content other than the delimiter that needs quotes.
+
+Readers trim the spaces around a cell, and a backslash followed by a dot ends the data of a PostgreSQL COPY.
+"""
 
 _FORMULA: Final = re.compile(r"[=@\t\r]|[+-](?![0-9][0-9 .,]*$|[+-]*$)")
-"""What a spreadsheet runs. A sign before digits alone, as in -5 or +49 30 1234, is a number or a text to it."""
+"""Matches text that a spreadsheet runs as a formula. A sign before only digits (-5, +49 30 1234) is safe."""
 _EMBEDDED_FORMULA: Final = re.compile(r'[,;\t](?:[^\S\t]|")*+[=@+-]')
 """Matches a formula that would get its own cell if a spreadsheet split the line at another delimiter."""
 _ENCLOSED_FORMULA: Final = {
@@ -36,7 +39,7 @@ _MAY_BE_SPECIAL: Final = ("\n=", "\n@", "\n+", "\n-", "\n\\.", "\r")
 
 
 def columns_of(rows: Iterable[dict[str, Value]]) -> list[str]:
-    """Every key, in the order in which they come."""
+    """Return all keys of the rows, in order of first appearance."""
     return list(dict.fromkeys(key for row in rows for key in row))
 
 
@@ -48,7 +51,7 @@ def write_table(
     header: bool,
     guard_formulas: bool,
 ) -> str:
-    """One line for each row. With `guard_formulas` a text that a spreadsheet would run has a `'` before it."""
+    """Format rows as CSV. With `guard_formulas`, text that a spreadsheet would run gets a `'` prefix."""
     cells = _CellFormatter(delimiter, guard_formulas)
     lines = [delimiter.join(map(cells.text, columns)) or '""'] if header else []
     for at in range(0, len(rows), _BLOCK_ROWS):
@@ -56,13 +59,13 @@ def write_table(
         table = [cells.texts([row.get(name) for row in block]) for name in columns]
         lines += map(delimiter.join, zip(*table, strict=True))
     if len(columns) == 1:
-        lines = [line or '""' for line in lines]  # an empty line is no row
+        lines = [line or '""' for line in lines]  # Readers skip empty lines.
     return "\n".join([*lines, ""])
 
 
 @dataclass(frozen=True, slots=True)
 class _CellFormatter:
-    """How values are written between delimiters."""
+    """Formats values as CSV cells."""
 
     delimiter: str
     guard_formulas: bool
@@ -85,7 +88,7 @@ class _CellFormatter:
         return text
 
     def texts(self, values: Sequence[Value]) -> Sequence[str]:
-        """Those of many values: `text` of each, in a fraction of its time."""
+        """Format many values in bulk. The result equals `text` for each, but is much faster."""
         kinds = set(map(type, values))
         if len(kinds) == 1:
             return self._of_kind(kinds.pop(), values)
@@ -102,7 +105,7 @@ class _CellFormatter:
         return texts
 
     def _plain(self, texts: Sequence[str]) -> Sequence[str] | None:
-        """None: some of them may be formulas, or have spaces around them."""
+        """Format strings in bulk, or return None if some may be formulas or have surrounding spaces."""
         joined = "\n".join(texts)
         padded = f"\n{joined}\n"
         if any(special in padded for special in _MAY_BE_SPECIAL) or list(map(str.strip, texts)) != texts:
@@ -119,7 +122,7 @@ class _CellFormatter:
 
 
 def _plain_numbers(numbers: Sequence[float]) -> Sequence[str] | None:
-    """None: some of them are not written as JSON writes them."""
+    """Format numbers in bulk with a JSON encoder, or return None if some need a different format."""
     text = f"{msgspec.json.encode(numbers).decode()[1:-1]},"
     if "e" in text or "-0.0," in text or "null" in text:
         return None

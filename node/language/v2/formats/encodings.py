@@ -1,4 +1,4 @@
-"""The text in the bytes of a file."""
+"""Decodes the bytes of a file to text."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ _DECLARED: Final = re.compile(rb"""<\?xml[^>]*?\sencoding\s*=\s*["']([A-Za-z0-9.
 
 
 class InvalidEncoding(ValueError):
-    """The bytes are no text in the encoding that is said."""
+    """The encoding is unknown, or the bytes are not valid in it."""
 
 
 def text_of(file: Bytes, encoding: str | None) -> str:
-    """By `encoding`, else by the byte-order mark, as UTF-8, by the charset of the file's type, as Windows-1252.
+    """Decode a file by its byte-order mark, or else by `encoding`.
 
-    Raises EncodingWrong."""
+    Without either, try UTF-8, and then the charset of the XML declaration or media type, which defaults to
+    Windows-1252. Raises `InvalidEncoding`.
+    """
     data = file.data
     detected, mark_length = encoding_of(data)
     codec = detected if encoding is None else _codec(encoding)

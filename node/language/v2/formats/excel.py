@@ -1,6 +1,6 @@
-"""Excel files (.xlsx) as tables, by openpyxl, which is an extra: `thaiyyal-node[excel]`.
+"""Reads and writes Excel files (.xlsx) with openpyxl, from the extra `thaiyyal-node[excel]`.
 
-Their cells have kinds of their own: what is a text there stays one, also `00123`. Dates are texts, as 2026-01-31.
+Excel cells have their own types, so a text cell such as `00123` stays text. Dates become strings such as 2026-01-31.
 """
 
 from __future__ import annotations
@@ -28,17 +28,16 @@ from node.language.v2.formats.tables import (
 from node.language.values import Bytes, Value, from_json
 
 FILE_TYPE: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"
-unpacked_bytes_max: Final = (
-    512 * 1024 * 1024
-)  # of what a file says that is in it: a small one may unfold to anything
-_ROWS_MAX, _COLUMNS_MAX, _CELL_CHARS_MAX = 1_048_576, 16_384, 32_767  # Excel's own
+# The declared uncompressed size. This guards against zip bombs.
+unpacked_bytes_max: Final = 512 * 1024 * 1024
+_ROWS_MAX, _COLUMNS_MAX, _CELL_CHARS_MAX = 1_048_576, 16_384, 32_767  # Excel's limits.
 _ZIP_MAGIC: Final = b"PK\x03\x04"
 _XLS_MAGIC: Final = b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1"
 _BLOCK_ROWS: Final = 1000
 
 
 def is_excel(file: Bytes) -> bool:
-    """Whether bytes are a workbook, of the old kind too."""
+    """Return whether the bytes look like a workbook, including the old .xls format."""
     return file.data.startswith((_ZIP_MAGIC, _XLS_MAGIC))
 
 
@@ -58,14 +57,14 @@ def _openpyxl() -> Any:
 
 
 class _Cell(str):
-    """The text of a cell that is none in Excel, with its value."""
+    """The text of a non-text Excel cell, with its typed value."""
 
     __slots__ = ("value",)
     value: Value
 
 
 class _ExcelColumn(InferredColumn):
-    """All numbers, all true or false, or texts: here each cell says it."""
+    """A column whose type comes from the types of its Excel cells."""
 
     __slots__ = ()
 
@@ -94,7 +93,7 @@ class _ExcelColumn(InferredColumn):
 
 
 class _Sheet:
-    """A sheet as the source of a table (tables.py)."""
+    """Provides the rows of a worksheet to `tables.py`."""
 
     between = ""
 
@@ -103,7 +102,7 @@ class _Sheet:
         self._first_row = first_row
 
     def blocks(self) -> Iterator[tuple[int, RowBlock]]:
-        """All rows are as wide as the widest so far: files leave out empty cells at the end."""
+        """Yield blocks of rows, padded to the widest row so far, because files omit trailing empty cells."""
         width = 0
         rows, at = iter(self._sheet.iter_rows(min_row=self._first_row, values_only=True)), self._first_row
         while block := [list(map(_cell, row)) for row in islice(rows, _BLOCK_ROWS)]:
@@ -134,7 +133,10 @@ def _cell(value: Any) -> str:
 
 
 def read_excel(file: Bytes, options: TableOptions, sheet: str | None) -> list[dict[str, Value]]:
-    """The table of a sheet, else of the first one that is shown. Raises TableWrong, StepFailed without openpyxl."""
+    """Read the named sheet, or else the first visible one.
+
+    Raises `InvalidTable`, or `StepFailed` if openpyxl is not installed.
+    """
     if file.data.startswith(_XLS_MAGIC):
         raise InvalidTable("the file is of the old format .xls: save it as .xlsx")
     openpyxl = _openpyxl()
@@ -157,13 +159,13 @@ def read_excel(file: Bytes, options: TableOptions, sheet: str | None) -> list[di
 
 
 def read_sheet(sheets: Sequence[Any], options: TableOptions, sheet: str | None) -> ColumnarTable:
-    """Of sheets as openpyxl has them; the package `tables` brings its own. Raises TableWrong."""
+    """Read a table from openpyxl worksheets, or compatible ones from the `tables` package. Raises `InvalidTable`."""
     visible = [one for one in sheets if one.sheet_state == "visible"] or sheets
     found = [one for one in sheets if one.title == sheet] if sheet is not None else visible[:1]
     if not found:
         names = ", ".join(repr(one.title) for one in sheets[:20])
         raise InvalidTable(f"there is no sheet {sheet!r}; there are {names or 'none'}")
-    found[0].reset_dimensions()  # what files say of their size is often wrong
+    found[0].reset_dimensions()  # The dimensions that files declare are often wrong.
     table = read_rows(_Sheet(found[0], options.header or 1), options)
     if sheet is None and (not table or len(table[0]) < 2):
         _check_other_sheets(found[0], visible[1:])
@@ -171,7 +173,7 @@ def read_sheet(sheets: Sequence[Any], options: TableOptions, sheet: str | None) 
 
 
 def _check_other_sheets(first: Any, others: Sequence[Any]) -> None:
-    """Raises TableWrong for a first sheet with one column, or none, before one that has a table."""
+    """Raise `InvalidTable` if another sheet has several columns, given that the first has at most one."""
     for other in others:
         other.reset_dimensions()
         rows = other.iter_rows(max_row=NAMES_ABOVE_MAX, values_only=True)
@@ -188,7 +190,7 @@ def _check_other_sheets(first: Any, others: Sequence[Any]) -> None:
 def write_excel(
     rows: Sequence[dict[str, Value]], columns: Sequence[str], *, header: bool, sheet: str | None
 ) -> Bytes:
-    """A workbook with one sheet. Texts stay texts, also those that look like formulas. Raises ValueError."""
+    """Write a workbook with one sheet. Strings stay text even if they look like formulas. Raises `ValueError`."""
     openpyxl = _openpyxl()
     from openpyxl.cell import WriteOnlyCell
     from openpyxl.utils.exceptions import IllegalCharacterError
@@ -204,7 +206,7 @@ def write_excel(
     def to_cell(value: Value) -> Any:
         if value is None or type(value) is bool or (type(value) is float and value - value == 0.0):
             return int(value) if type(value) is float and value.is_integer() and abs(value) < 1e15 else value
-        text = scalar_text(value)  # a long whole number too: Excel would lose its last digits
+        text = scalar_text(value)  # Big integers become text too, or Excel would lose digits.
         text = json_text(value) if text is None else text
         if len(text) > _CELL_CHARS_MAX:
             raise ValueError(
@@ -217,7 +219,7 @@ def write_excel(
         cell.data_type = "s"
         return cell
 
-    # All of them before the first is added: a book that is given up in the middle leaves files behind.
+    # Convert all cells before adding any, because an abandoned workbook leaves temporary files.
     cells = [list(map(to_cell, columns))] if header else []
     cells += [[to_cell(row.get(name)) for name in columns] for row in rows]
     for line in cells:

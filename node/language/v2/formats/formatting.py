@@ -1,4 +1,4 @@
-"""The step `format`: a value to text, or to the bytes of a file."""
+"""The `format` step, which converts a value to text or to a file."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ OUTPUT_TYPES: Final = ("JSON", "JSONL", "CSV", "TSV", "EXCEL", "YAML", "XML")
 
 
 def run_format(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first input in the syntax `output_type`."""
+    """Return the first input in the format `output_type`."""
     data = step.data or {}
     if not inputs:
         raise StepFailed("format node requires input")
@@ -73,7 +73,7 @@ def _table(value: Value, data: Mapping[str, Any], delimiter: str) -> str:
 
 
 def table_of(value: Value, columns: Sequence[str] | None) -> tuple[list[dict[str, Value]], Sequence[str]]:
-    """The rows of a table and the names of its columns. Raises ValueError for what is none."""
+    """Return the rows and column names of a table. Raises `ValueError` if the value is not a table."""
     rows = value if isinstance(value, list) else [value]
     for index, row in enumerate(rows):
         if type(row) is not dict:

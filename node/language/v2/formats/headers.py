@@ -167,7 +167,7 @@ def _shape(cell: str) -> str:
 def _role_of_numbers(
     row: Sequence[str], below: _Rows, indexes: Sequence[int]
 ) -> Literal["header", "uncertain", "data"]:
-    """Decide whether the numbers at these places name columns, as years, sizes or quantity breaks do."""
+    """Decide whether the numbers at these indexes are column names, such as years, sizes or quantity breaks."""
     names = [row[index] for index in indexes]
     cells = [cell for index in indexes for cell in _cells(below, index)]
     for period in (_YEAR, _MONTH_OR_DAY):

@@ -1,4 +1,4 @@
-"""What is odd about the steps `parse` and `format` of a workflow that loads; see workflow/findings.py."""
+"""Validation warnings for the `parse` and `format` steps. See node/language/analysis/lint.py."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ _ROWS_OF_STEP: Final = re.compile(r"\.(?:filtered|sorted|unique|passed|failed|sl
 _NUMERIC_USE: Final = re.compile(
     r"(?<!=)>|[<*/%]|(?<![\w\"])-|[=!]=\s*-?[0-9]|\b(?:sum|avg|min|max|round|floor|ceil|abs|sqrt|pow|sort)\s*\("
 )
-"""An expression that takes something for a number."""
+"""Matches an expression that uses a value as a number."""
 
 
 def check_format_steps(plan: Plan) -> Iterable[ValidationIssue]:
-    """Syntaxes that there are not, options that change nothing, and columns that were numbers in earlier versions."""
+    """Warn about unknown formats, options without effect, and columns that older releases read as numbers."""
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         if step.type not in ("parse", "format"):
             continue
@@ -70,7 +70,7 @@ def check_format_steps(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def _check_numeric_columns(plan: Plan, parse: StepPlan, path: str) -> Iterable[ValidationIssue]:
-    """Rows whose fields somebody counts with: a column with one cell such as 01067 is texts."""
+    """Warn if a step calculates with untyped columns, because one cell such as 01067 makes a column text."""
     having_rows = {parse.id: "parse"}
     for step in plan.steps:  # in an order of execution
         sources = {

@@ -1,4 +1,4 @@
-"""The step `parse`: text, or the bytes of a file, to a value."""
+"""The `parse` step, which converts text or a file to a value."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ INPUT_TYPES: Final = ("AUTO", "JSON", "JSONL", "CSV", "TSV", "EXCEL", "YAML", "X
 
 _YAML_BEGINS: Final = re.compile(r"""---|- |(?:[^\s:,;|"'][^:,;|\t]*|"[^"\n]*"|'[^'\n]*'):(?:\s|$)""")
 _FENCE: Final = re.compile(r"\s*```[\w-]*[ \t]*(?:\r\n|\n|\r)")
-"""Texts that were copied from a chat, or that a language model answers."""
+"""Matches an opening Markdown code fence, as in text from a chat or a language model."""
 _COMMENTS: Final = re.compile(r"\A(?:\s*//[^\r\n]*[\r\n])+")
 _LINE_END: Final = re.compile(r"\r\n|\n|\r")
 _NUMBER_BYTES: Final = 9  # An encoded number has this size, however few digits it has.
@@ -39,7 +39,7 @@ _CLOSERS: Final = {"[": "]", "{": "}", '"': '"', "'": "'"}
 
 
 def run_parse(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The value that the first input writes, in the syntax `input_type` or the one it looks like."""
+    """Parse the first input in the format `input_type`, or in the detected format."""
     data = step.data or {}
     if not inputs:
         raise StepFailed("parse node requires input")
@@ -61,7 +61,7 @@ def run_parse(step: Step, inputs: Sequence[Value], state: RunState, services: Se
 
 
 class _InvalidSyntax(ValueError):
-    """The text is not in its syntax."""
+    """The text is not valid in its format."""
 
 
 def _parsed(kind: str, value: Value, data: Mapping[str, Any], warnings: set[str]) -> Value:
@@ -73,7 +73,7 @@ def _parsed(kind: str, value: Value, data: Mapping[str, Any], warnings: set[str]
         )
     if type(value) is Bytes:
         text = text_of(value, data.get("encoding"))
-    elif isinstance(value, (dict, list)):  # a value already, as an http step gives it
+    elif isinstance(value, (dict, list)):  # Already parsed, for example by an `http` step.
         if kind in ("AUTO", "JSON"):
             return value
         raise _InvalidSyntax(f"it is no text but an {kind_name(value)}: a value that needs no parse")
@@ -107,10 +107,10 @@ def _parsed(kind: str, value: Value, data: Mapping[str, Any], warnings: set[str]
 
 
 def strip_bom_and_fence(text: str) -> str:
-    """Without a byte-order mark, and without the fence of Markdown around it."""
+    """Strip a byte-order mark and an enclosing Markdown code fence."""
     text = text.removeprefix("\ufeff")
     if (fence := _FENCE.match(text)) is not None and text.rstrip().endswith("```"):
-        text = "\n" + text.rstrip()[fence.end() : -3]  # lines keep their numbers
+        text = "\n" + text.rstrip()[fence.end() : -3]  # The newline preserves line numbers.
     return text
 
 
@@ -123,7 +123,7 @@ def _detect_format(text: str) -> str:
         return "XML"
     if len(lines) < 2:
         return "JSON"
-    # Of YAML two lines tell: `Note: a, b` may begin a table.
+    # Detecting YAML takes two lines, because a table may start with `Note: a, b`.
     first, second = [line for line in (*lines, "") if not line.startswith("#")][:2]
     if _YAML_BEGINS.match(first) and (_YAML_BEGINS.match(second) or second[:1] in ("", " ")):
         return "YAML"
@@ -135,7 +135,7 @@ def _detect_format(text: str) -> str:
 
 
 def table_options(data: Mapping[str, Any], warnings: set[str]) -> TableOptions:
-    """What the fields of a step say of a table."""
+    """Build the table options from a step's data."""
     header = data.get("header")
     skip = data.get("skip")
     return TableOptions(
@@ -148,7 +148,7 @@ def table_options(data: Mapping[str, Any], warnings: set[str]) -> TableOptions:
 
 
 def named_delimiter(text: str) -> str:
-    """The character that an option says: itself, or the word for one that is hard to type."""
+    """Return the delimiter character for an option value, which may also be the word `tab`."""
     return "\t" if text.lower() in ("tab", "\\t") else text[0]
 
 
@@ -156,7 +156,7 @@ def named_delimiter(text: str) -> str:
 
 
 def _json(text: str) -> Value:
-    """One JSON value, or a number that is written as programs write them (`.5`, `1_000`)."""
+    """Parse one JSON value, or a number in programming notation such as `.5` or `1_000`."""
     trimmed = text.strip()
     try:
         return _decode_within_limit(trimmed)

@@ -1,7 +1,7 @@
-"""Rows that say something of a table's columns and are none of its records: units below the header, totals at the end.
+"""Detects table rows that are not records: units below the header, and totals at the end.
 
-Whoever adds up a column counts its total twice, and a unit makes texts of all its numbers. Such rows are told by what
-they lack: cells that every record has.
+A totals row would double a column's sum, and a unit would turn a numeric column into text. Such rows are recognized
+mainly by lacking cells that every record has.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from node.language.v2.formats.typed_columns import OTHER_COLUMNS, convert_column
 from node.language.values import Value
 
 _SAMPLE_ROWS: Final = 100
-"""Rows below the first one that show what a column holds."""
+"""The number of rows below the first that are sampled to determine a column's content."""
 _EMPTY_CELLS: Final = ("", None, "-", "–", "—")
 _UNIT: Final = re.compile(r"[^0-9\r\n]{1,20}[23]?")
 _NOT_KNOWN: Final = frozenset({"n/a", "na", "nan", "null", "none", "?", "true", "false"})
@@ -30,7 +30,9 @@ _TOTAL: Final = re.compile(
 
 
 def units_below_header(table: Sequence[Mapping[str, Value]], types: Mapping[str, str]) -> dict[str, str]:
-    """The cells of the first row, if they are units over nothing but numbers; else {}. `types`: those that are said."""
+    """Return the first row's cells if they are units above numeric columns, else {}. `types` has the
+    declared types.
+    """
     found: dict[str, str] = {}
     first, *records = table[: 1 + _SAMPLE_ROWS]
     for name, value in first.items() if records else ():
@@ -62,7 +64,7 @@ def units_below_header(table: Sequence[Mapping[str, Value]], types: Mapping[str,
 
 
 def total_at_end(table: ColumnarTable) -> str:
-    """What the last row is called, if it has the totals of those above; else ""."""
+    """Return the label of the last row if it holds the totals of the rows above, else ""."""
     last = table[-1]
     label = next((value for value in last.values() if value not in _EMPTY_CELLS), None)
     if len(table) < 2 or type(label) is not str or not _TOTAL.fullmatch(label.strip(" :=").casefold()):

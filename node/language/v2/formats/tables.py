@@ -1,6 +1,7 @@
-"""Rows of cells as a table: where its header stands, and what its columns are.
+"""Builds a table from rows of cells, by finding its header and the types of its columns.
 
-The rows tell it by themselves. What they do not tell is an error with the line, the cause and the option that says it.
+Both are detected automatically. Ambiguous input causes an error with the line, the cause and the option that resolves
+it.
 """
 
 from __future__ import annotations
@@ -20,29 +21,30 @@ from node.language.v2.formats.table_storage import ColumnarTable, StoredColumn
 from node.language.v2.formats.typed_columns import OTHER_COLUMNS, convert_column
 
 NAMES_ABOVE_MAX: Final = 100
-"""Titles and the header are looked for in so many rows."""
+"""The number of leading rows to search for titles and the header."""
 _SHOWN_CHARS: Final = 60
 _OTHER_LINE: Final = 'if the names of the columns stand in another line, give its number as "header"'
 
 CellRow = list[str]
 _RowIndexes = dict[int, set[int]]
-"""Rows by the place of their block and their own in it."""
+"""Maps the position of a block to row indexes within it."""
 
 
 class InvalidTable(ValueError):
-    """There is no table, or more than one; the message names the line."""
+    """The input is not exactly one valid table. The message names the line."""
 
 
 @dataclass(frozen=True, slots=True)
 class TableOptions:
-    """What is said of a table; the rest it tells by itself.
+    """Options for reading a table. Anything that is not set is detected.
 
-    `header`: the line in which the names of the columns stand, 0: in none. `skip`: lines that are no rows, negative
-    ones counted from the last; None: rows that look like units or totals are an error. `types`: of columns by name
-    (declared.py).
+    - `header`: the line with the column names, or 0 if there is none.
+    - `skip`: the lines to ignore. Negative numbers count from the end. If None, rows that look like units or totals are
+      an error.
+    - `types`: the column types by name (`typed_columns.py`).
 
-    Reading stops with ResultTooLarge once the table exceeds `rows_max` rows or `bytes_max` encoded bytes.
-    Messages for the step's log are added to `warnings`. They never contain cells, which can hold personal data.
+    Reading stops with `ResultTooLarge` once the table exceeds `rows_max` rows or `bytes_max` encoded bytes. Messages
+    for the step's log are added to `warnings`. They never contain cells, which can hold personal data.
     """
 
     header: int | None = None
@@ -54,19 +56,19 @@ class TableOptions:
 
 
 class RowBlock(Protocol):
-    """Rows that stand together, blank lines too. `length`: how many there are."""
+    """A block of `length` consecutive rows, including blank lines."""
 
     length: int
 
     def rows(self) -> list[CellRow]:
-        """Blank lines are []."""
+        """Return the rows, with [] for a blank line."""
 
     def columns(self, width: int) -> Sequence[Sequence[str]] | None:
-        """The cells of each column, where every row has `width` of them and one is not empty; else None."""
+        """Return the cells by column, or None unless every row is non-empty and has `width` cells."""
 
 
 class ParsedRowBlock:
-    """A block that is read already."""
+    """A block whose rows are already parsed."""
 
     def __init__(self, rows: Iterable[CellRow]) -> None:
         self._rows = list(rows)
@@ -80,30 +82,30 @@ class ParsedRowBlock:
 
 
 class RowSource(Protocol):
-    """Where rows come from. `between` is what separates cells, for people; "" where nothing does."""
+    """A source of table rows. `between` names the delimiter in error messages, and is "" if there is none."""
 
     between: str
 
     def blocks(self) -> Iterator[tuple[int, RowBlock]]:
-        """All rows, with the place of the first one of each block. From the header on, where one is said."""
+        """Yield each block with its position, starting at the header line if one is specified."""
 
     def lines(self, at: int, rows: Sequence[CellRow]) -> Iterable[int]:
-        """In which line each row begins of the block that stands at `at`."""
+        """Return the starting line number of each row in the block at position `at`."""
 
     def column(self) -> InferredColumn:
-        """One that knows the cells of these rows."""
+        """Create a column that can convert the cells of this source."""
 
 
 def read_rows(source: RowSource, options: TableOptions) -> ColumnarTable:
-    """The rows of the table, by the names of its columns. Raises TableWrong."""
+    """Read a table whose rows are keyed by column name. Raises `InvalidTable`."""
     return _TableReader(source, options).read()
 
 
 def find_header_index(rows: Sequence[CellRow]) -> int:
-    """The place of the first row that is neither empty nor a title.
+    """Return the index of the first row that is neither empty nor a title.
 
-    Titles are rows with one text alone: over an empty row and a table, right above the names of three columns, or
-    behind a #. Names of groups, above those of their columns, are a title too.
+    A title is a row with a single text. It is followed by an empty row and a table, is directly above three or more
+    column names, or starts with `#`. A row of group names above the column names is also a title.
     """
     first = next((index for index, row in enumerate(rows) if any(row)), 0)
     names = next((index for index, row in enumerate(rows) if any(row[1:])), first)
@@ -115,8 +117,11 @@ def find_header_index(rows: Sequence[CellRow]) -> int:
 
 
 def _unnamed_above_names(rows: Sequence[CellRow]) -> int:
-    """How many columns the first row leaves without a name while the second may have the names of all: texts, with
-    numbers below. The first one names groups then, each over its first column alone."""
+    """Return the number of empty cells in the first row if it seems to name column groups, else 0.
+
+    That is the case if the second row is all text and has numbers below it. Each group name is then above only the
+    first of its columns.
+    """
     if (
         len(rows) < 3
         or not 1 < len(rows[0]) == len(rows[1])
@@ -133,16 +138,16 @@ def _unnamed_above_names(rows: Sequence[CellRow]) -> int:
 
 
 class _TableReader:
-    """One reading of one source."""
+    """Reads one table from a source."""
 
     def __init__(self, source: RowSource, options: TableOptions) -> None:
         self._source = source
         self._options = options
         self._names: list[str] = []
         self._columns: dict[int, StoredColumn] = {}  # The key is the column's index.
-        self._named = 0  # cells that a row has at least: behind the last name there may be none
+        self._named = 0  # The minimum row width. Cells after the last named column may be missing.
         self._header_line = 0
-        self._unnamed: set[int] = set()  # places of columns without a name and, so far, without a cell
+        self._unnamed: set[int] = set()  # The indexes of unnamed columns that are still empty.
         self._length = 0
 
     def read(self) -> ColumnarTable:
@@ -181,7 +186,7 @@ class _TableReader:
             raise ResultTooLarge
 
     def _skipped(self) -> tuple[_RowIndexes, _RowIndexes]:
-        """The rows that `skip` names by their lines, and those that it counts from the end."""
+        """Return the rows that `skip` selects by line number, and those that it selects from the end."""
         skip = self._options.skip or ()
         lines, count = {line for line in skip if line > 0}, -min(skip, default=0)
         named: _RowIndexes = {}
@@ -206,7 +211,7 @@ class _TableReader:
         return {at: indexes for at, indexes in named.items() if indexes}, counted
 
     def _check_records(self, table: ColumnarTable) -> None:
-        """Raises TableWrong for rows that are no records as the others."""
+        """Raise `InvalidTable` if the table has a row of units or totals."""
         if units := units_below_header(table, self._options.types):
             name, unit = next(iter(units.items()))
             line = self._line_of_cell(self._names.index(name), unit)
@@ -222,7 +227,7 @@ class _TableReader:
             )
 
     def _last_line(self) -> int:
-        """The line of the last row that is not empty."""
+        """Return the line number of the last non-empty row."""
         last: tuple[int, list[CellRow], CellRow] = (0, [[]], [])
         for at, block in self._source.blocks():
             rows = block.rows()
@@ -234,7 +239,7 @@ class _TableReader:
         return next(line for line, row in lines if row is target)
 
     def _take_header(self, at: int, rows: list[CellRow], remaining: list[CellRow]) -> list[CellRow]:
-        """Names the columns; returns the rows below."""
+        """Set the column names from the header, and return the rows below it."""
         index = find_header_index(remaining) if self._options.header is None else 0
         index += next((skipped for skipped, row in enumerate(remaining[index:]) if any(row)), len(remaining))
         if index >= len(remaining):
@@ -290,7 +295,9 @@ class _TableReader:
         return StoredColumn(name, self._source.column(), types.get(name) or types.get(OTHER_COLUMNS))
 
     def _normalize_widths(self, at: int, rows: list[CellRow], below: list[CellRow]) -> list[CellRow]:
-        """Of the rows `below` the header those that are not empty, as wide as it. Raises TableWrong for others."""
+        """Return the non-empty rows of `below`, fitted to the header's width. Raises `InvalidTable` if one does not
+        fit.
+        """
         width = len(self._names)
         remaining = [row for row in below if any(row)] if width > 1 else [row for row in below if row]
         if not remaining or {*map(len, remaining)} == {width}:
@@ -305,7 +312,7 @@ class _TableReader:
         return remaining
 
     def _add(self, cells: Sequence[Sequence[str]]) -> None:
-        """Takes rows into the table, by columns: their cells as the values of their columns."""
+        """Append rows to the table, given as one sequence of cells per column."""
         if self._unnamed:
             self._find_unnamed(cells)
         for index, column in self._columns.items():
@@ -313,7 +320,7 @@ class _TableReader:
         self._length += len(cells[0])
 
     def _find_unnamed(self, cells: Sequence[Sequence[str]]) -> None:
-        """A column without a name is none while it has no cells: many programs end each line with a delimiter."""
+        """Add an unnamed column only once it has a cell, because many programs end each line with a delimiter."""
         found = {index for index in self._unnamed if any(cells[index])}
         if not found:
             return
@@ -342,7 +349,7 @@ class _TableReader:
                 ) from None
 
     def _line_of_cell(self, column: int, cell: str) -> int:
-        """The line of the first row with this cell."""
+        """Return the line number of the first row that has this cell in the column."""
         for at, block in self._source.blocks():
             rows = block.rows()
             if any(row[column : column + 1] == [cell] for row in rows):
@@ -378,7 +385,7 @@ def _without(rows: list[CellRow], others: Sequence[CellRow]) -> list[CellRow]:
 
 
 def _deduplicate_names(names: Sequence[str]) -> list[str]:
-    """Each name once: the second `price` is `price_2`."""
+    """Make the names unique, so that a second `price` becomes `price_2`."""
     found: list[str] = []
     seen: set[str] = set()
     taken = set(names)

@@ -1,7 +1,7 @@
-"""Columns whose type is said: `types` of the step `parse`.
+"""Converts columns whose type is declared in the `types` option of the `parse` step.
 
-Here numbers may be written as people and spreadsheets write them: `1,50`, `1.234,50`, `$12.50`, `(5.00)`, `1.25E+01` or
-`１２`. The column tells which sign is the decimal one, and what it does not tell is an error with the cell.
+Numbers may use the notations of people and spreadsheets: `1,50`, `1.234,50`, `$12.50`, `(5.00)`, `1.25E+01` or `１２`.
+The decimal separator is inferred from the whole column. If it is ambiguous, the error names the cell.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from node.language.v2.formats.date_columns import DATE_TYPES, convert_date_colum
 from node.language.values import Value, from_json, parse_float
 
 OTHER_COLUMNS: Final = "*"
-"""In `types`: every column that is not named."""
+"""The key in `types` that applies to all columns that are not listed."""
 _NO_VALUE: Final = frozenset({"", "null"})
 
 
 def convert_column(kind: str, cells: Sequence[str]) -> Sequence[Value]:
-    """The values of a column of `kind` (COLUMN_TYPES in shapes.py); empty cells are null where it is not text.
+    """Convert cells to one of the `COLUMN_TYPES`. Empty cells become null, except in text columns.
 
-    Raises CellWrong for the first cell that does not fit.
+    Raises `InvalidCell` for the first cell that does not match.
     """
     if kind == "boolean":
         return [_parse_boolean(cell) for cell in cells]
@@ -34,7 +34,7 @@ def convert_column(kind: str, cells: Sequence[str]) -> Sequence[Value]:
     return _numbers(kind, cells)
 
 
-# --- true or false --------------------------------------------------------------------------------------------
+# --- Booleans -----------------------------------------------------------------------------------------------
 
 _TRUE: Final = frozenset({"true", "yes", "1"})
 _FALSE: Final = frozenset({"false", "no", "0"})
@@ -62,7 +62,7 @@ def _numbers(kind: str, cells: Sequence[str]) -> Sequence[Value]:
     numbers = _without_units(cells)
     joined = "\n".join(numbers)
     point = _POINTS.get(kind) or _obvious_decimal_sign(joined) or _decimal_sign(cells, numbers)
-    if ("." if point == "," else ",") not in joined:  # no groups
+    if ("." if point == "," else ",") not in joined:  # No thousands separators.
         plain = joined.replace(",", ".").split("\n")
         if len(plain) == len(cells) and (found := plain_numbers(plain, ",".join(plain))) is not None:
             return [None if value == "" else value for value in found] if "" in plain else found
@@ -83,9 +83,7 @@ _CURRENCY: Final = re.compile(
 
 
 def _without_units(cells: Sequence[str]) -> Sequence[str]:
-    """The cells as digits and signs: without the currency that they have, or the unit that all of them have.
-
-    Raises CellWrong where two of them have different ones."""
+    """Strip the currency, or the unit that all cells share. Raises `InvalidCell` if two cells have different ones."""
     joined = "\n".join(cells)
     if joined.isascii() and not joined.encode().translate(None, _PLAIN_CHARS) and "-\n" not in f"{joined}\n":
         return cells
@@ -108,7 +106,10 @@ def _without_units(cells: Sequence[str]) -> Sequence[str]:
 
 
 def _with_one_unit(cells: Sequence[str]) -> Sequence[str] | None:
-    """The same where the unit stands in each cell as in the first; None: one by one tells. A fifth of the time."""
+    """Strip a unit that every cell writes exactly like the first. This fast path is five times faster.
+
+    Returns None if the cells must be checked individually.
+    """
     first = next((cell for cell in cells if cell not in _NO_VALUE), "")
     found = _AROUND_NUMBER.fullmatch(first)
     if found is None or _number_and_unit(first) is None:
@@ -122,7 +123,7 @@ def _with_one_unit(cells: Sequence[str]) -> Sequence[str] | None:
 
 
 def _number_and_unit(cell: str) -> tuple[str, str] | None:
-    """Of `$12.50`, `-5 kg`, `(1,250.00)`, `5-` or `5.-`; None: there is no number, or something else too."""
+    """Split `$12.50`, `-5 kg`, `(1,250.00)`, `5-` or `5.-` into number and unit. Return None for other text."""
     found = _PARTS.fullmatch(to_ascii_digits(cell))
     if found is None:
         return None
@@ -131,7 +132,7 @@ def _number_and_unit(cell: str) -> tuple[str, str] | None:
     currency = before.replace(signs or " ", "", 1).strip()
     if after.endswith("-"):
         after = after[:-1].rstrip()
-        bare = digits.rstrip(".,")  # 5.- is an amount without cents, and not below 0
+        bare = digits.rstrip(".,")  # `5.-` is an amount without cents, not a negative one.
         signs, digits = signs + ("-" if bare == digits else ""), bare
     if (
         bool(opening) != bool(closing)
@@ -144,7 +145,7 @@ def _number_and_unit(cell: str) -> tuple[str, str] | None:
     return ("-" if opening else signs) + digits, currency or after
 
 
-# Which sign stands before fractions.
+# Patterns for detecting the decimal separator.
 _GROUP_SPACE: Final = re.compile("(?<=[0-9])[ '](?=[0-9]{3}(?![0-9]))")
 _COMMA_IS_DECIMAL: Final = re.compile(
     r"[-+]?(?:[0-9]{1,3}(?:\.[0-9]{3})+,[0-9]+|[0-9]{1,3}(?:\.[0-9]{3}){2,})"
@@ -160,15 +161,17 @@ _FRACTION: Final = re.compile(r",(?![0-9]{3}(?![0-9]))")
 
 
 def _obvious_decimal_sign(joined: str) -> str | None:
-    """The sign that is clear at a glance, for most columns."""
+    """Return the decimal separator if a quick scan settles it, as it does for most columns."""
     if "," not in joined:
         return None if _TWO_POINTS.search(joined) else "."
     return "," if "." not in joined and not _TWO_COMMAS.search(joined) and _FRACTION.search(joined) else None
 
 
 def _decimal_sign(cells: Sequence[str], numbers: Sequence[str]) -> str:
-    """What any of the cells tells. Raises CellWrong where two of them tell different things, or `1,234` may be 1.234 or
-    1234."""
+    """Infer the decimal separator from the cells.
+
+    Raises `InvalidCell` if two cells disagree, or if a cell such as `1,234` remains ambiguous.
+    """
     evidence: dict[str, str] = {}
     ambiguous_cell = ""
     for cell, number in zip(cells, numbers, strict=True):
@@ -196,7 +199,7 @@ def _decimal_sign(cells: Sequence[str], numbers: Sequence[str]) -> str:
 
 
 def _number(cell: str, number: str, point: str) -> Value:
-    """`number` is what stands in the cell without its unit."""
+    """Parse `number`, which is the content of `cell` without its unit."""
     if cell in _NO_VALUE:
         return None
     wrong = InvalidCell(cell, f"is no number with a decimal {'point' if point == '.' else 'comma'}")

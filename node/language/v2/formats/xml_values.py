@@ -1,8 +1,8 @@
-"""XML as values, and values as XML.
+"""Converts between XML and values.
 
-An element is the text in it, or an object: attributes as `@name`, elements by name, those that repeat as an array, and
-text beside them as `#text`. Names are without their namespace. What stands at one path of a document is of one kind, as
-a column is (columns.py). A document that declares entities is refused, so none is ever expanded or fetched.
+An element becomes its text, or an object. The object has attributes as `@name`, children by name (an array if they
+repeat), and any text as `#text`. Namespaces are dropped. All values at the same path get the same type, like a table
+column (`columns.py`). A document that declares entities is rejected, so none is ever expanded or fetched.
 """
 
 from __future__ import annotations
@@ -22,25 +22,25 @@ from node.language.values import Value
 
 depth_max: Final = 100
 ARRAY: Final = "array"
-"""What `types` may say of an element beside the types of columns: it is an array, also where there is one."""
+"""An extra value for `types` that makes an element an array even if it occurs only once."""
 
 _TEXT: Final = "#text"
 _NAME: Final = re.compile(r"[^\W\d][\w.\-]*")
 _INVALID_CHARACTER: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 
 _Fields = dict[str, list[Any]]
-"""Of an element while it is read: by name, each a text or again such an object."""
+"""The content of an element during parsing. Each name maps to a list of strings or nested dicts."""
 
 
 class InvalidXml(ValueError):
-    """The text is no XML, or the value has no form in it."""
+    """The text is not valid XML, or the value cannot be written as XML."""
 
 
 # --- reading --------------------------------------------------------------------------------------------------
 
 
 def read_xml(text: str, types: Mapping[str, str]) -> dict[str, Value]:
-    """An object with the root element. Raises XmlWrong with the line."""
+    """Parse XML into an object whose only key is the root element. Raises `InvalidXml` with the line."""
     root: _Fields = {}
     levels: list[tuple[str, _Fields, list[str]]] = [("", root, [])]
     attribute_chars = 0
@@ -86,7 +86,7 @@ def _local(name: str) -> str:
 
 
 class _ValueBuilder:
-    """Makes values of what was read, and the texts at each path of one kind."""
+    """Converts parsed elements to values, and gives all texts at the same path one type."""
 
     def __init__(self, types: Mapping[str, str]) -> None:
         self._types = types
@@ -130,7 +130,7 @@ class _ValueBuilder:
 
 
 def write_xml(value: Value) -> str:
-    """The document of an object with one key, the root element. Raises XmlWrong."""
+    """Write an object with one key, the root element, as an XML document. Raises `InvalidXml`."""
     if type(value) is not dict or len(value) != 1 or isinstance(next(iter(value.values())), list):
         many = f"an object with {len(value)} keys" if type(value) is dict else kind_name(value)
         wanted = 'an object with one key that is no array, as in {"orders": …}'

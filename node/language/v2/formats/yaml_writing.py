@@ -12,7 +12,7 @@ from node.language.values import Value
 
 
 class _Dumper(yaml.SafeDumper):
-    """Writes no anchors, and quotes around each text that some version of YAML reads as something else."""
+    """A dumper that writes no anchors, and quotes any string that some YAML version reads as another type."""
 
     def ignore_aliases(self, data: Any) -> bool:
         return True

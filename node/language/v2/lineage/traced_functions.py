@@ -1,7 +1,7 @@
-"""What the result of a function is made of. Most compute it of all their arguments.
+"""Traces the result of an expression function back to its arguments.
 
-Those that only pick and arrange run once more, on traces in place of the elements: so which element ends up where is
-said by the function itself.
+Most results depend on all arguments. Functions that only select or rearrange are run again with traces in place of the
+elements, so the real implementation determines where each element ends up.
 """
 
 from __future__ import annotations
@@ -32,13 +32,16 @@ _REARRANGE_ALL_ARGUMENTS: Final = frozenset({"zip", "merge"})
 def trace_call(
     name: str, value: Value, text: str, arguments: Sequence[ValueTrace], calls: Sequence[ValueTrace]
 ) -> ValueTrace:
-    """`arguments`: those that are no function; `calls`: what `x => …` has given, for each element in turn."""
+    """Return the trace of a function's result.
+
+    `arguments` holds the arguments that are not lambdas. `calls` holds the lambda's result for each element, in order.
+    """
     if name in ("now", "link"):
         return ValueTrace(value, text, arguments, path=(f"{name}()",))
     try:
         found = _trace_rearrangement(name, text, arguments, calls)
     except ExpressionError:
-        found = None  # of what was computed anew, and differs
+        found = None  # A recomputed value differs from the original one.
     return found or ValueTrace(value, text, [*arguments, *calls])
 
 
@@ -78,8 +81,10 @@ def _trace_rearrangement(
 def trace_keyed_call(
     name: str, text: str, items: list[ValueTrace], keys: Sequence[ValueTrace], *others: ValueTrace
 ) -> ValueTrace:
-    """What a function of `_BY_KEY` makes of elements with these keys or conditions; without any, each is its own.
-    Raises ExpressionError."""
+    """Trace one of `_KEYED_FUNCTIONS`, given the key or condition of each element.
+
+    Without `keys`, each element is its own key. Raises `ExpressionError`.
+    """
     remaining_keys = iter(keys or items)
     next_key: Callable[..., Value] = lambda *_: next(remaining_keys).value  # noqa: E731
     shape = FUNCTIONS[name].run(items, next_key, *[each.value for each in others])
@@ -89,7 +94,7 @@ def trace_keyed_call(
 
 
 def flatten_traces(items: list[ValueTrace], levels: int) -> list[ValueTrace]:
-    """With the elements of those that are arrays in their place."""
+    """Replace the traces of arrays with those of their elements, up to `levels` deep."""
     for _ in range(levels):
         if not any(isinstance(item.value, list) for item in items):
             break
@@ -102,7 +107,7 @@ def flatten_traces(items: list[ValueTrace], levels: int) -> list[ValueTrace]:
 
 
 def expand_trace(whole: ValueTrace) -> Value:
-    """The array or object with traces in place of its parts."""
+    """Return the traced array or object with a trace in place of each element or field."""
     if type(whole.value) is dict:
         return {key: whole.part(key) for key in whole.value}
     return element_traces(whole) if isinstance(whole.value, list) else whole.value

@@ -1,7 +1,7 @@
-"""Evaluates an expression or a template once more, and notes what it reads.
+"""Re-evaluates an expression or template and records what it reads, for value lineage.
 
-The grammar is the same and so are its closures: each gets another around it, which takes the traces of those inside and
-leaves its own. Ordinary runs have none of them.
+It uses the normal grammar and closures. Each closure gets a wrapper that collects the traces of its subexpressions and
+adds its own. Normal runs have no wrappers.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ from node.language.v2.lineage.traces import UNKNOWN, PathKey, ValueTrace, assemb
 from node.language.values import Value
 
 TRACED_CALLS_MAX: Final = 20_000
-"""Function bodies that one scope follows: each leaves traces, and takes some 20 times as long as without."""
+"""The most lambda calls that one scope traces. Each creates traces, and is about 20 times slower than normal."""
 TRACED_WORK_MAX: Final = 1_000_000
-"""Elements that functions may go through in one scope, for the same reason."""
+"""The most elements that functions may process in one tracing scope."""
 _CACHE_MAX: Final = 256
 _DATA_CHARS_MAX: Final = 500
 
 
 class _TraceFrame:
-    """What the parts of one part of an expression have given so far."""
+    """The traces collected so far from the operands and lambda calls of one subexpression."""
 
     __slots__ = ("calls", "parts")
 
@@ -43,7 +43,7 @@ class _TraceFrame:
 
 
 class TracingScope(ExpressionScope):
-    """The names of another scope. Secrets and links are there, and are not the real ones."""
+    """A copy of a scope that traces evaluation. Secrets and signed links are placeholders."""
 
     __slots__ = ("bound", "frame")
 
@@ -61,8 +61,11 @@ class TracingScope(ExpressionScope):
         self.frame = _TraceFrame()
 
     def trace_expression(self, text: str, **bound: ValueTrace) -> ValueTrace:
-        """Of an expression; `bound` are names on top, of which `input` is the current value too. Where it fails its
-        value is UNKNOWN, and comes from what it had read by then. Raises ExpressionError for a text that is none."""
+        """Evaluate an expression and return its trace.
+
+        `bound` adds names, and its `input` also becomes the current value. If evaluation fails, the value is `UNKNOWN`
+        and the trace has what was read until then. Raises `ExpressionError` if the text does not compile.
+        """
         run = _compile_traced(text)
         names, current = self.names, self.current
         self.names = names | {name: trace.value for name, trace in bound.items()}
@@ -77,7 +80,7 @@ class TracingScope(ExpressionScope):
         return self.frame.parts[0]
 
     def trace_data(self, data: Any) -> ValueTrace:
-        """Of a piece of a step's data, with its templates filled in."""
+        """Render the templates in a piece of step data, and return the trace of the result."""
         if isinstance(data, list):
             return assemble_trace([self.trace_data(item) for item in data], _source_text(data))
         if isinstance(data, dict):
@@ -103,7 +106,7 @@ class TracingScope(ExpressionScope):
             return ValueTrace(UNKNOWN, data, pieces)
 
     def trace_name(self, name: str, value: Value) -> ValueTrace:
-        """Of a bare name."""
+        """Return the trace of a bare name."""
         if name in self.bound:
             return self.bound[name]
         if name in self.names:
@@ -121,21 +124,21 @@ def _source_text(data: Any) -> str:
 
 @lru_cache(_CACHE_MAX)
 def _compile_traced(text: str) -> Closure:
-    compile_expression(text)  # it has the bounds, and the errors with their places
+    compile_expression(text)  # Enforces the limits, and raises errors with positions.
     return _TracingParser(text).parse()
 
 
 _TraceBuilder = Callable[[TracingScope, Value, str, _TraceFrame], ValueTrace]
-"""(scope, value, text of the part, what is inside it) -> its trace."""
+"""Builds a subexpression's trace from the scope, its value, its source text and its frame."""
 
 
 class _TracingParser(ExpressionParser):
     def __init__(self, text: str) -> None:
         super().__init__(text)
-        self.starts: dict[Closure, int] = {}  # of closures that note: their first tokens
+        self.starts: dict[Closure, int] = {}  # The first token of each tracing closure.
 
     def with_tracing(self, run: Closure, start: int, build_trace: _TraceBuilder) -> Closure:
-        """Around what was read from the token `start` up to here, unless that notes already."""
+        """Wrap the closure that was parsed from token `start` so that it records a trace, unless it already does."""
         if run in self.starts:
             return run
         text = self.text_since(start)
@@ -186,7 +189,8 @@ class _TracingParser(ExpressionParser):
         start, run = self.at, super().node_reference()
         if run is None:
             return None
-        is_named = self.tokens[start + 1].kind == "sign"  # else `node.1`, which no definition has
+        # Otherwise it is `node.1`, which no valid definition contains.
+        is_named = self.tokens[start + 1].kind == "sign"
         step_id = self.references[-1].step_id if is_named else self.text_since(start + 1).removeprefix(".")
         return self.with_tracing(run, start, lambda _, value, *__: ValueTrace(value, path=("node", step_id)))
 
@@ -227,7 +231,7 @@ class _TracingParser(ExpressionParser):
 
 
 class _TracingLambda(LambdaFunction):
-    """Every function that takes one calls it once for each element of its first argument, in their order."""
+    """A traced lambda. It relies on functions calling it once per element of their first argument, in order."""
 
     __slots__ = ()
 
@@ -237,7 +241,7 @@ class _TracingLambda(LambdaFunction):
 
         def traced(*values: Value) -> Value:
             given = [outer.parts[0].part(len(outer.calls)), ValueTrace(float(len(outer.calls)), "index")]
-            if len(values) == 3:  # of reduce: the result so far comes first
+            if len(values) == 3:  # `reduce` passes the accumulator first.
                 given.insert(0, outer.calls[-1] if outer.calls else outer.parts[1])
             scope.bound = {**bound, **dict(zip(self.parameters, given[: len(values)], strict=False))}
             scope.frame = frame = _TraceFrame()
@@ -255,12 +259,12 @@ def _trace_computed(scope: TracingScope, value: Value, text: str, frame: _TraceF
 
 
 def _trace_choice(scope: TracingScope, value: Value, text: str, frame: _TraceFrame) -> ValueTrace:
-    """Of `a ? b : c` and `a ?? b` it is what was evaluated last."""
+    """Trace `a ? b : c` or `a ?? b`, whose value is that of the last evaluated operand."""
     return frame.parts[-1].selected_by(text, frame.parts[:-1])
 
 
 def _trace_comparison(scope: TracingScope, value: Value, text: str, frame: _TraceFrame) -> ValueTrace:
-    """Of a condition that begins with its sign."""
+    """Trace a condition that starts with its operator, such as `> 5`."""
     current = scope.trace_name("input", scope.current)
     while has_part(current.value, "value"):
         current = current.part("value")
@@ -268,7 +272,7 @@ def _trace_comparison(scope: TracingScope, value: Value, text: str, frame: _Trac
 
 
 def _trace_collection(scope: TracingScope, value: Value, text: str, frame: _TraceFrame) -> ValueTrace:
-    if len(value) != len(frame.parts):  # a key stands twice
+    if len(value) != len(frame.parts):  # The object has a duplicate key.
         return _trace_computed(scope, value, text, frame)
     parts = frame.parts
     return assemble_trace(parts if isinstance(value, list) else dict(zip(value, parts, strict=True)), text)

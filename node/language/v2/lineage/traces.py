@@ -1,4 +1,4 @@
-"""A value with what it was made of, down to its fields and elements. `noting.py` makes them."""
+"""Records the lineage of a value, down to its fields and elements. `tracer.py` creates these traces."""
 
 from __future__ import annotations
 
@@ -9,18 +9,20 @@ from node.language.values import Value
 
 PathKey = str | int
 ValuePath = tuple[PathKey, ...]
-"""A name of the scope, then fields and elements: `("node", "basket", "items", 2)`."""
+"""A scope name followed by fields and indexes, such as `("node", "basket", "items", 2)`."""
 
 UNKNOWN: Final = object()
-"""In place of a value that could not be computed."""
+"""The placeholder for a value that could not be computed."""
 
 
 class ValueTrace:
-    """With `path` the value is the one that stands there; with `parts` it is an array or object that was put together,
-    and each part has a trace of its own; with neither it was computed.
+    """A value and its lineage.
 
-    `reads` went into it as a whole; `because` has chosen it, and so each part of it too. `text`: what computed or
-    chose.
+    If `path` is set, the value was read from there. If `parts` is set, it is an assembled array or object, and each
+    part has its own trace. Otherwise, it was computed.
+
+    `reads` contributed to the value as a whole. `selectors` decided that this value, and so each of its parts, was
+    chosen. `text` is the expression that computed or selected it.
     """
 
     __slots__ = ("parts", "path", "reads", "selectors", "text", "value")
@@ -43,11 +45,11 @@ class ValueTrace:
 
     @property
     def is_constant(self) -> bool:
-        """Nothing was read for it."""
+        """Return whether the value depends on nothing that was read."""
         return self.path is None and self.parts is None and not self.reads and not self.selectors
 
     def part(self, key: PathKey) -> ValueTrace:
-        """Of a field or an element. One that is not there comes from the whole."""
+        """Return the trace of a field or element. A missing one is attributed to the whole value."""
         if not has_part(self.value, key):
             return ValueTrace(UNKNOWN, self.text, [self])
         if self.path is not None:
@@ -59,14 +61,14 @@ class ValueTrace:
         return found.selected_by(self.text, self.selectors)
 
     def at(self, keys: Iterable[PathKey]) -> ValueTrace:
-        """Of a part of a part."""
+        """Return the trace of a nested field or element."""
         found = self
         for key in keys:
             found = found.part(key)
         return found
 
     def selected_by(self, text: str, selectors: Iterable[ValueTrace]) -> ValueTrace:
-        """The same, where others have decided that it is this one."""
+        """Return this trace, extended with the traces that caused its value to be selected."""
         deciding = [each for each in selectors if not each.is_constant]
         if not deciding:
             return self
@@ -75,9 +77,11 @@ class ValueTrace:
         return found
 
     def iter_sources(self, visits_max: int) -> Iterator[ValueTrace | None]:
-        """Those with a `path` that went into it, each path once; then None, if there is more than so many visits
-        find."""
-        seen: dict[int, ValueTrace] = {}  # kept, so that no other gets its id
+        """Yield the contributing traces that have a `path`, once per path.
+
+        Yields None last if the search stops after `visits_max` traces.
+        """
+        seen: dict[int, ValueTrace] = {}  # Holding references prevents `id` reuse.
         paths: set[ValuePath] = set()
         stack: list[Iterator[ValueTrace]] = [iter((self,))]
         while stack:
@@ -102,24 +106,24 @@ class ValueTrace:
 
 
 def has_part(value: Value, key: PathKey) -> bool:
-    """Whether it is an object with that field, or an array with that element."""
+    """Return whether the value is an object with that field or an array with that index."""
     if isinstance(value, list):
         return type(key) is int and 0 <= key < len(value)
     return type(value) is dict and key in value
 
 
 def keys_of(value: Value) -> Iterable[PathKey]:
-    """Of an array or an object; nothing else has any."""
+    """Return the indexes of an array or the keys of an object. Other values have none."""
     return range(len(value)) if isinstance(value, list) else value if type(value) is dict else ()
 
 
 def element_traces(array: ValueTrace) -> list[ValueTrace]:
-    """Of each element, or each field."""
+    """Return the trace of each element or field."""
     return [array.part(key) for key in keys_of(array.value)]
 
 
 def assemble_trace(shape: Value, text: str, reads: Iterable[ValueTrace] = ()) -> ValueTrace:
-    """Of arrays and objects that have traces in them, however deep. What else is in them comes from `reads`."""
+    """Combine nested arrays and objects of traces into one trace. Their other content is attributed to `reads`."""
     reads = list(reads)
     if isinstance(shape, ValueTrace):
         return shape.selected_by(text, reads)

@@ -1,0 +1,1 @@
+"""Validation warnings for language version 2. Start with `checks.py`."""

@@ -1,6 +1,6 @@
-"""What is odd about a workflow of level 2 that loads and has a plan; see workflow/findings.py.
+"""Validation warnings for a version 2 workflow that loads and compiles. See node/language/analysis/lint.py.
 
-Most of it is about `input`: whether a step looks at it at all, and what it then sees.
+Many of the checks concern `input`: whether a step reads it at all, and what it then contains.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ from node.language.v2.steps.approval_forms import REMIND, approval_spec_of
 from node.language.v2.steps.url_templates import url_template_warnings
 
 edges_followed_max: Final = 300_000
-"""For one workflow; beyond, every merge counts as one that may change. Far above what people draw."""
+"""The most edges to traverse per workflow, far more than real workflows need.
+
+Beyond this limit, every merge is assumed to be affected.
+"""
 
 _SEES_INPUT_BY_NAME: Final = frozenset(
     {
@@ -37,13 +40,13 @@ _SEES_INPUT_BY_NAME: Final = frozenset(
         "date_input", "datetime_input", "context_variable", "context_constant",
     }
 )  # fmt: skip
-"""Types that get nothing of their input but what their expressions name."""
+"""Step types that read their input only where their expressions name it."""
 _PER_ELEMENT_TYPES: Final = frozenset(
     {"filter", "map", "reduce", "find", "partition", "sort", "unique", "group_by", "flat_map"}
 )
-"""Types whose expressions are about the elements of their input."""
+"""Step types whose expressions apply to each element of their input."""
 _INPUT_OVERRIDE_FIELDS: Final[Mapping[str, str]] = {"for_each": "items", "sub_workflow": "inputs"}
-"""Types that take the first input only if this field is not there."""
+"""Step types that use their first input only if the given field is absent."""
 _TAKES_ALL: Final = frozenset({"operation", "text_operation", "parallel", "join", "transform"})
 _GIVES_OBJECT_WITH_ARRAY: Final = _PER_ELEMENT_TYPES - {"reduce", "find"} | {
     "slice", "chunk", "reverse", "zip", "sample", "range", "compact", "transpose", "for_each",
@@ -61,17 +64,17 @@ _FIELD_PRECEDENCE: Final[Mapping[str, tuple[str, ...]]] = {
     "context_variable": ("context_values", "context_name"),
     "context_constant": ("context_values", "context_name"),
 }
-"""Fields of which a step looks at the first that is there."""
+"""Alternative fields of each step type. The first one that is present wins."""
 hints_max: Final = 100
-"""Names for which one that was meant is looked for: that takes time."""
+"""The maximum number of spelling suggestions to compute, because they are slow."""
 _INPUT_READ: Final = re.compile(r"(?<![\w.\"'])inputs\s*\??\.\s*([A-Za-z_$][A-Za-z0-9_$]*)")
 _OPEN: Final = StepShape(open=True)
 _GIVES_NULL: Final = re.compile(
     r"\{\{(?:.*(?:\?\?|:)\s*null|\s*[\w$.\[\]]+\?\.[\w$.?\[\]]+)\s*\}\}", re.DOTALL
 )
-"""A template that ends in `?? null` or `: null`, or is a path with `?.`."""
+"""Matches a template that ends in `?? null` or `: null`, or is a path with `?.`."""
 _TIME_OF_DAY: Final = re.compile(r"[0-9]:[0-9]{2}|T[0-9]{4}")
-"""A text with a time of day: calculations with days alone are the same in any zone."""
+"""Matches a time of day. Calculations with dates alone are the same in every zone."""
 _NAMES: Final = frozenset(
     {"input", "item", "items", "inputs", "context", "variables", "execution", "accumulator"}
 )
@@ -79,7 +82,7 @@ _NAMES_OF_BODIES: Final = frozenset({"loop", "index"})
 
 
 def input_names(step: StepPlan, *, in_body: bool) -> list[str]:
-    """The names by which the expressions of a step look at its first input: `input`, or fields of it."""
+    """Return the names through which a step's expressions read its first input: `input`, or its fields."""
     data = step.step.data
     known = _NAMES | _NAMES_OF_BODIES if in_body else _NAMES
     input_aliases = {"input"} if in_body else {"input", "item"}
@@ -98,7 +101,7 @@ def input_names(step: StepPlan, *, in_body: bool) -> list[str]:
 
 
 def _sees_input(step: StepPlan, parameters: StepParameters | None, *, in_body: bool) -> bool:
-    """Whether anything of the step's result may depend on its first input."""
+    """Return whether the step's result may depend on its first input."""
     data: Mapping[str, Any] = step.step.data or {}
     by_name = (
         step.type in _SEES_INPUT_BY_NAME or data.get(_INPUT_OVERRIDE_FIELDS.get(step.type, "")) is not None
@@ -110,7 +113,7 @@ def _sees_input(step: StepPlan, parameters: StepParameters | None, *, in_body: b
 
 
 def check_missing_input(plan: Plan) -> Iterable[ValidationIssue]:
-    """Expressions that look at an input that is not there."""
+    """Warn about expressions that read the input of a step that has no incoming edge."""
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         if step.sources or step.type in _PER_ELEMENT_TYPES:
             continue
@@ -125,7 +128,7 @@ def check_missing_input(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def check_misspelled_inputs(plan: Plan) -> Iterable[ValidationIssue]:
-    """`inputs.x` that nobody declares, and whose name is nearly that of one that is declared: `??` would hide it."""
+    """Warn about an undeclared `inputs.x` that resembles a declared name. `??` would hide the typo."""
     declared, hints = plan.definition.inputs, 0
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         data = step.step.data
@@ -143,7 +146,7 @@ def check_misspelled_inputs(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def check_hyphenated_names(plan: Plan) -> Iterable[ValidationIssue]:
-    """`inputs.first-name`, which is a difference, where there is such a name: `??` would hide it."""
+    """Warn about a known name such as `inputs.first-name` that parses as a subtraction. `??` would hide it."""
     known: dict[str, set[str]] = {
         "node": {step.id for step in plan.steps},
         "inputs": set(plan.definition.inputs),
@@ -172,7 +175,7 @@ def check_hyphenated_names(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def check_ineffective_fields(plan: Plan) -> Iterable[ValidationIssue]:
-    """Fields that change nothing beside another one, or without one."""
+    """Warn about fields that have no effect because another field is present or missing."""
     types = {step.id: step.type for step in plan.steps}
     taken = {(edge.source, edge.handle) for edge in plan.definition.edges}
     for step in sorted(plan.steps, key=lambda step: step.step.index):
@@ -219,7 +222,7 @@ def check_ineffective_fields(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def _check_approval(path: str, step: StepPlan, has_reminders: bool) -> Iterable[ValidationIssue]:
-    """What never happens to it, and what may never end."""
+    """Warn about reminders and escalations that never happen, and approvals that may wait forever."""
     data: Mapping[str, Any] = step.step.data or {}
     timeout_s = duration_s(data.get("timeout"))
     if data.get("remind") is not None and not has_reminders:
@@ -253,7 +256,7 @@ def check_approvals_in_loops(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def _left_out_of_zip(path: str, step: StepPlan, types: Mapping[str, str]) -> Iterable[ValidationIssue]:
-    """Its first input counts if it is an array; that of an array step is an object, which has one."""
+    """Warn if `zip` ignores its first input because it is an array step's result object, not an array."""
     source, data = step.sources[0][0], step.step.data
     if types.get(source) not in _GIVES_OBJECT_WITH_ARRAY or not isinstance(data, StepData):
         return
@@ -263,7 +266,7 @@ def _left_out_of_zip(path: str, step: StepPlan, types: Mapping[str, str]) -> Ite
 
 
 def check_null_templates(plan: Plan) -> Iterable[ValidationIssue]:
-    """Templates that give null on purpose, where that is an error: releases before took it for a field left out."""
+    """Warn about templates that deliberately yield null where null fails. Older releases treated it as omitted."""
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         shape, data = shape_of(step.step) or _OPEN, step.step.data or {}
         for field in shape.fields:
@@ -279,7 +282,7 @@ def check_null_templates(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def check_time_literals(plan: Plan) -> Iterable[ValidationIssue]:
-    """Times that are written out and are none, or name no zone."""
+    """Warn about time literals that are invalid or have no time zone."""
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         data, path = step.step.data, f"nodes[{step.step.index}].data"
         if not isinstance(data, StepData):
@@ -297,7 +300,7 @@ def check_time_literals(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def check_policy_keys(plan: Plan) -> Iterable[ValidationIssue]:
-    """Keys of policies without which nothing starts."""
+    """Warn about policy key expressions that always fail, so that nothing can start."""
     keys = [("", key_expressions_in(plan.definition.limits))]
     for step in plan.definition.steps:
         keys += (
@@ -316,7 +319,7 @@ def _failing_calls(path: str, what: str, calls: Iterable[FunctionCall]) -> Itera
 
 
 def _check_delay_until(path: str, step_id: str, until: Any, zone: Any) -> Iterable[ValidationIssue]:
-    """Of a delay: what is known before it runs."""
+    """Check the literal parts of a delay's `until` and `zone`."""
     known_zone = [zone] if type(zone) is str and "{{" not in zone else []
     is_known = type(until) is str and "{{" not in until
     try:
@@ -335,11 +338,11 @@ def _without_zone(path: str, text: str) -> Iterable[ValidationIssue]:
         yield ValidationIssue(path, text)
 
 
-# --- addresses ------------------------------------------------------------------------------------------------
+# --- Signed links and URLs ----------------------------------------------------------------------------------
 
 
 def check_signed_links(plan: Plan) -> Iterable[ValidationIssue]:
-    """Addresses for signals that no step waits for, and for approvals that they cannot answer."""
+    """Warn about signed links to signals that no step waits for, or to approvals that they cannot decide."""
     steps_with_links = [step for step in plan.steps if getattr(step.step.data, "has_links", False)]
     if not steps_with_links:
         return
@@ -353,7 +356,7 @@ def check_signed_links(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def _link_warning(name: str, step: StepPlan, waiting: Sequence[StepPlan], approvals: LinkedApprovals) -> str:
-    """What is wrong with it, as it stands behind the call; "" if nothing is."""
+    """Return the warning text to append to a `link(…)` call, or "" if the call is fine."""
     if (approval := approvals.by_name.get(name)) is not None:
         try:
             approvals.depth(approval, step.index)
@@ -362,7 +365,7 @@ def _link_warning(name: str, step: StepPlan, waiting: Sequence[StepPlan], approv
         return ""
     receivers = [each for each in waiting if signal_of(each) == name]
     signals = [str(signal_of(each)) for each in waiting]
-    is_computed = any("{{" in signal for signal in signals)  # then it may be any
+    is_computed = any("{{" in signal for signal in signals)  # A computed name may match any signal.
     for each in receivers or [each for each in waiting if each.id == name]:
         data = each.step.raw or {}
         if each.type != "approval":
@@ -386,7 +389,7 @@ def _link_warning(name: str, step: StepPlan, waiting: Sequence[StepPlan], approv
 
 
 def check_url_templates(plan: Plan) -> Iterable[ValidationIssue]:
-    """Values in an address that may be meant as more than one part of it."""
+    """Warn about URL template values that may be intended to span several parts of the URL."""
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         data = step.step.data or {}
         if step.type == "http" and type(url := data.get("url")) is str:
@@ -394,12 +397,15 @@ def check_url_templates(plan: Plan) -> Iterable[ValidationIssue]:
                 yield ValidationIssue(f"nodes[{step.step.index}].data.url", warning)
 
 
-# --- where branches meet --------------------------------------------------------------------------------------
+# --- Merging branches ---------------------------------------------------------------------------------------
 
 
 def check_branch_merges(plan: Plan) -> Iterable[ValidationIssue]:
-    """Steps that version 0.1 gave the result of a port that was not taken, and that look at it. Nobody can see of a
-    workflow for which version it was made, so the text is for authors of new ones first."""
+    """Warn about steps that read an input which release 0.1 also supplied from a port that was not taken.
+
+    A workflow does not record the release that it was written for, so the message addresses authors of new workflows
+    first.
+    """
     bodies = {index for segment in plan.segments if segment.scope for index in segment.steps}
     paths = _Reachability(plan)
     for step in sorted(plan.steps, key=lambda step: step.step.index):
@@ -413,7 +419,7 @@ def check_branch_merges(plan: Plan) -> Iterable[ValidationIssue]:
             if port is None or port == ERROR_PORT:
                 continue
             others = [edge for edge in step.sources if edge != (source, port)]
-            if not takes_all:  # another port of the same step brings the same result
+            if not takes_all:  # Another port of the same step supplies the same result.
                 others = [edge for edge in others if edge[0] != source]
             if any(paths.may_run_without(other, (source, port)) for other, _ in others):
                 change = (
@@ -430,14 +436,14 @@ def check_branch_merges(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 class _Reachability:
-    """Asks the graph, within a bound on the work for all questions together."""
+    """Runs reachability queries on the graph, with one work limit for all queries together."""
 
     def __init__(self, plan: Plan) -> None:
         self._sources = {step.id: step.sources for step in plan.steps}
         self._left = edges_followed_max
 
     def may_run_without(self, step_id: str, closed: tuple[str, str | None]) -> bool:
-        """Whether some way leads to the step when no edge of the port `closed` is taken."""
+        """Return whether the step is reachable without taking any edge from the port `closed`."""
         seen, stack = {step_id}, [step_id]
         while stack:
             sources: Sequence[tuple[str, str | None]] = self._sources.get(stack.pop(), ())

@@ -1,4 +1,4 @@
-"""Warnings of facts that never get into the tables; see workflow/findings.py."""
+"""Validation warnings about facts that never reach the analytics tables. See node/language/analysis/lint.py."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.language.v2.facts import KEY, facts_in, looks_like_facts
 
 
 def check_facts(plan: Plan) -> Iterable[ValidationIssue]:
-    """Of both levels."""
+    """Warn about facts that are ignored or read classified data, in either language version."""
     canonical = plan.definition.canonical
     given = json.loads(canonical, parse_int=float).get(KEY) if b'"facts"' in canonical else None
     if not given:

@@ -1,6 +1,6 @@
-"""The step `analytics`: rows of the tables of ended executions, which its node is asked for.
+"""The `analytics` step, which queries the tables of finished executions through its node.
 
-Values never become a part of the SQL: that takes no template, and `params` are parameters of the statement.
+Values are never interpolated into the SQL. It accepts no templates, and `params` are bound parameters.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _INT64_MAX: Final = 2**63 - 1
 
 
 def is_analytics_step(step: Step, level: int) -> bool:
-    """Whether a step is of this type, and not of a user's with the same name."""
+    """Return whether this is the built-in `analytics` step, not a custom step with the same name."""
     return step.type == ANALYTICS and level > 1 and not step.overrides_builtin
 
 
@@ -42,7 +42,10 @@ def check_analytics_data(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 async def run_analytics(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """`{rows, columns, complete_until, gaps}`, and `withheld` if any values are. A row is an object."""
+    """Run the query and return `{rows, columns, complete_until, gaps}`, with each row as an object.
+
+    The result also has `withheld` if any values were withheld.
+    """
     data = step.data or {}
     try:
         params = _parameters(data.get("params") or {})
@@ -66,7 +69,7 @@ async def run_analytics(step: Step, inputs: Sequence[Value], state: RunState, se
 
 
 def _parameters(given: Mapping[str, Value]) -> dict[str, Any]:
-    """As JSON has them. Raises ValueError, which never shows a value."""
+    """Convert query parameters to JSON values. Raises `ValueError`, whose message never contains a value."""
     if len(given) > params_max:
         raise ValueError(f"there are {len(given)} (limit: {params_max}); an array is one")
     found: dict[str, Any] = {}
@@ -84,7 +87,7 @@ def _cell(name: str, value: Value) -> Any:
         return value
     if type(value) is datetime:
         return value.isoformat()
-    if type(value) is float and math.isfinite(value):  # LIMIT and INTERVAL want whole ones
+    if type(value) is float and math.isfinite(value):  # LIMIT and INTERVAL need integers.
         return int(value) if value.is_integer() and abs(value) <= INTEGER_EXACT_MAX else value
     if isinstance(value, int) and abs(value) <= _INT64_MAX:
         return int(value)

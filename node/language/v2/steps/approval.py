@@ -1,4 +1,4 @@
-"""The step `approval`: what it asks when it begins to wait, and its result. The coordinator judges who answers."""
+"""The `approval` step: builds the approval request and the result. The coordinator authorizes approvers."""
 
 from __future__ import annotations
 
@@ -34,8 +34,11 @@ from node.language.values import Bytes, Value, json_form
 
 
 def wait_approval(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend:
-    """For the signal of a decision, at most `timeout`. Approvers that are computed go along with the wait: who sends
-    the decision is known to the coordinator alone. So do those of a question, for its reminders."""
+    """Wait for a decision signal, for at most `timeout`.
+
+    Computed approvers are sent with the wait, because only the coordinator knows who sends a decision. If the step has
+    a prompt, its approvers are also sent, for reminders.
+    """
     data, raw = step.data or {}, step.raw or {}
     name = _text(signal_name(step.id, step.type, data))
     prompt = _build_prompt(data)
@@ -51,7 +54,7 @@ def wait_approval(step: Step, inputs: Sequence[Value], state: RunState, services
 
 
 def _check_approvers(approvers: Sequence[str]) -> None:
-    """Nobody could ever decide, or there is a mistake in what they are computed of."""
+    """Fail the step if the computed approvers are empty, blank or over the limits."""
     problem = None
     if not approvers or not all(name.strip() for name in approvers):
         problem = "are computed, and one of them is empty" if approvers else "are computed, and there is none"
@@ -64,7 +67,7 @@ def _check_approvers(approvers: Sequence[str]) -> None:
 
 
 def _build_prompt(data: Mapping[str, Any]) -> ApprovalPrompt | None:
-    """None: there is nothing to show, and nobody to tell."""
+    """Build the prompt for approvers, or return None if there is no content, reminder or escalation."""
     show, escalate = data.get("show") or {}, data.get("escalate")
     if problem := approval_forms.show_problem(show):
         raise _invalid(f"show {problem}")
@@ -106,11 +109,12 @@ def _invalid(text: str) -> StepFailed:
 
 
 def run_approval(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Who decided what, with the answers to its form; ports `approved` and `rejected` or its choices, and `timeout`.
-    `by` is of the coordinator, which knows the sender.
+    """Return the decision, its author and the form values.
 
-    What decides nothing is refused before it gets here; a release that did not refuse it may have kept it: the step
-    waits on. Where several decide, those who had agreed are told at the end of the time, too.
+    The ports are `approved` and `rejected` (or the step's choices), and `timeout`. The coordinator sets `by`, because
+    it knows the sender. With several approvers, a timed-out result also lists those who had approved.
+
+    Invalid decisions are normally rejected earlier. If an older release stored one, the step continues to wait.
     """
     received, spec = state.resumed, approval_spec_of(step.raw or {})
     has_decision = received is not None and "payload" in received
@@ -137,6 +141,6 @@ def run_approval(step: Step, inputs: Sequence[Value], state: RunState, services:
 def _is_valid_decision(spec: ApprovalSpec | None, decision: Value) -> bool:
     if spec is None:
         return decision_problem(decision, is_checked=True) is None
-    # whether a big text is all blanks the coordinator could not see
+    # The coordinator could not check whether a large string is blank, so do not check it here either.
     unread = decision.keys() if type(decision) is dict else ()
     return not validate_response(spec, decision, unread=unread, beside=("by", CLAIMED_BY, DECISIONS))

@@ -1,5 +1,7 @@
-"""Signals and what decides an approval, and which data of it are known before it waits. Pure; runners and coordinators
-share it."""
+"""Validates approval decisions, and reads the signal names and approver rules that are known before a wait.
+
+The functions are pure. Both runners and coordinators use them.
+"""
 
 from __future__ import annotations
 
@@ -12,23 +14,25 @@ from node.language.values import Value
 
 DECISION_FORMAT_HINT: Final = '{"approved": true} or {"approved": false}, with a "comment" if you like'
 CLAIMED_BY: Final = "claimed_by"
-"""Beside `by`, the login of who has decided: who else they said to be. Neither can be sent."""
+"""The field for the identity that an approver claimed. `by` holds the login. The sender can set neither."""
 signal_chars_max: Final = 200
-"""Of the name of a signal."""
+"""The maximum length of a signal name."""
 approvers_max: Final = 100
 approver_chars_max: Final = 300
-"""Of those that are computed: they are kept while the step waits."""
+"""Computed approvers are limited in number and length, because they are stored while the step waits."""
 needed_max: Final = 20
-"""People who have to agree: what they have said is kept while the step waits."""
+"""The maximum number of required approvers. Their decisions are stored while the step waits."""
 
 FIELDS: Final = frozenset({"approved", "comment", "by"})
 DECISIONS: Final = "decisions"
-"""Beside the last decision, all of them, where several people decide. It cannot be sent."""
+"""The field that lists all decisions if there are several approvers. The sender cannot set it."""
 
 
 def decision_problem(payload: Value, *, is_checked: bool = False) -> str | None:
-    """Why a signal decides nothing; None: it is a decision. `is_checked`: by a coordinator, which has added who sent
-    it."""
+    """Return why a signal payload is not a valid decision, or None if it is.
+
+    `is_checked` means that a coordinator has already checked it and added the sender.
+    """
     if type(payload) is not dict:
         return f"it is {_with_article(kind_name(payload))}, not an object"
     if "approved" not in payload:
@@ -42,12 +46,12 @@ def decision_problem(payload: Value, *, is_checked: bool = False) -> str | None:
 
 
 def approver_requirements_of(data: Mapping[str, Any]) -> ApproverRequirements:
-    """What the data of an approval, as they stand in the workflow, say of how many decide."""
+    """Read `needed` and `not_starter` from the source data of an approval step."""
     return ApproverRequirements(int(data.get("needed") or 1), data.get("not_starter") is True)
 
 
 def has_too_few_approvers(approvers: Any, needed: int) -> bool:
-    """Will so many never agree? A group may be many, and nobody named is everybody."""
+    """Return whether fewer than `needed` people can approve. A group or an empty list may mean any number."""
     named = approvers if isinstance(approvers, list) else []
     return 0 < len(named) < needed and not any(str(name).startswith("group:") for name in named)
 
@@ -57,6 +61,6 @@ def _with_article(kind: str) -> str:
 
 
 def signal_name(step_id: str, step_type: str, data: Mapping[str, Any]) -> Any:
-    """The signal that a step waits for, by its data: of an approval `approval:<step id>` unless it has a name."""
+    """Return the name of the signal that a step waits for. An approval defaults to `approval:<step id>`."""
     name = data.get("name")
     return f"approval:{step_id}" if step_type == "approval" and not name else name

@@ -1,8 +1,7 @@
-"""What an approval asks beyond yes or no: its form and its choices, what an answer to it is, and what it shows. Pure;
-runners and coordinators share it.
+"""Validates an approval's form, choices and displayed values, and the responses to it.
 
-Form and choices take no templates. So they can be read from the definition, and an answer that comes before its step
-waits is checked like any other.
+The functions are pure, and both runners and coordinators use them. Forms and choices cannot contain templates. They can
+therefore be read from the definition, and a response that arrives before its step waits is validated like any other.
 """
 
 from __future__ import annotations
@@ -19,23 +18,23 @@ from node.language.values import Value, json_form
 
 form_fields_max: Final = 50
 shown_max: Final = 50
-"""Values of `show`."""
+"""The maximum number of values in `show`."""
 choices_max: Final = 20
 name_chars_max: Final = 100
-"""Of a field, a choice, and a value that is shown."""
+"""The maximum length of a form field name, a choice, or the name of a displayed value."""
 title_chars_max: Final = 300
-"""A longer one is cut: lists have it."""
+"""The length at which a title is truncated, because titles appear in lists."""
 REMIND_S_MIN: Final = 1.0
 
 KEYS: Final = ("title", "text", "show", "form", "choices", "link", "remind", "escalate")
-"""Fields of an approval that make it a question of its own."""
+"""The fields that make an approval more than a plain yes-or-no signal."""
 REMIND: Final = "remind"
-"""The port behind which steps run while the question is open."""
+"""The port whose downstream steps run while the approval is pending."""
 CHOICE: Final = "choice"
 _YES_NO: Final = ("approved", "rejected")
 _OTHER_PORTS: Final = ("timeout", REMIND)
 RESULT_METADATA_FIELDS: Final = frozenset({"by", "value", "timed_out", "path", "at", CLAIMED_BY, DECISIONS})
-"""What a result, or one of its `decisions`, has beside the answer."""
+"""The fields that a result, or an entry in its `decisions`, has in addition to the response."""
 _RESERVED: Final = RESULT_METADATA_FIELDS | {
     "approved",
     CHOICE,
@@ -44,21 +43,23 @@ _RESERVED: Final = RESULT_METADATA_FIELDS | {
     "false_path",
     "condition_met",
 }
-"""The last four would choose a port (graph.is_satisfied)."""
+"""Names that form fields may not use. The last four would select a port (`graph.is_satisfied`)."""
 _ESCALATION: Final = StepShape((DataField("after", "duration", True), DataField("to", "texts", True)))
 
 
 class FormField(NamedTuple):
-    """One question of a form. `required_when`: ports with which it has to be answered."""
+    """One field of an approval form. `required_when` lists the ports for which it is required."""
 
     spec: InputSpec
     required_when: tuple[str, ...]
-    declared: Mapping[str, Any]  # as it stands in the workflow
+    declared: Mapping[str, Any]  # The declaration as written in the workflow.
 
 
 class ApprovalSpec(NamedTuple):
-    """What a definition says of an approval that has one of KEYS. `choices` (): yes or no. `link`: whoever has its
-    address may answer."""
+    """The form, choices and link setting of an approval that has one of `KEYS`.
+
+    Empty `choices` means yes or no. `link` means that anyone with the signed link may respond.
+    """
 
     form: Mapping[str, FormField]
     choices: tuple[str, ...]
@@ -66,12 +67,12 @@ class ApprovalSpec(NamedTuple):
 
     @property
     def has_form_or_choices(self) -> bool:
-        """Is its answer another than that of any approval?"""
+        """Return whether a response needs a different format than that of a plain approval."""
         return bool(self.form or self.choices)
 
 
 def approval_spec_of(data: Mapping[str, Any]) -> ApprovalSpec | None:
-    """Of the data of an approval that loads, as they stand in the workflow. None: a plain one."""
+    """Read the spec from the source data of a valid approval. Return None for a plain approval."""
     if all(data.get(key) is None for key in KEYS):
         return None
     form = {
@@ -84,7 +85,7 @@ def approval_spec_of(data: Mapping[str, Any]) -> ApprovalSpec | None:
 
 
 def ports_of(data: Mapping[str, Any]) -> tuple[str, ...]:
-    """The named ports of an approval, whatever is wrong with its data."""
+    """Return the named ports of an approval, even if its data is invalid."""
     return (*_decision_ports(data), *_OTHER_PORTS)
 
 
@@ -99,11 +100,11 @@ def _required_when(field: Any) -> tuple[Any, ...]:
     return () if given is None else tuple(given) if isinstance(given, list) else (given,)
 
 
-# ---- at load ---------------------------------------------------------------------------------------------------
+# ---- Validation at load time -------------------------------------------------------------------------------
 
 
 def check_approval_data(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """(place in its data, what is wrong) beyond the kinds of an approval's fields."""
+    """Yield (path, message) for each problem in an approval's data, other than wrong field types."""
     if isinstance(data.get("choices"), list):
         yield from _check_choices(data["choices"])
     if isinstance(data.get("form"), dict):
@@ -160,7 +161,7 @@ def _is_name(name: str) -> bool:
 
 
 def show_problem(show: Mapping[str, Any]) -> str | None:
-    """At load, and once more when a template has given all of it."""
+    """Return what is wrong with `show`, or None. It is checked at load time and again after rendering."""
     if len(show) > shown_max:
         return f"has {len(show)} values (limit shown_max: {shown_max}); put some into one object"
     if not all(map(_is_name, show)):
@@ -169,7 +170,7 @@ def show_problem(show: Mapping[str, Any]) -> str | None:
 
 
 def escalation_problem(given: Mapping[str, Any], *, is_filled: bool = False) -> tuple[str, str] | None:
-    """(place, what is wrong) of `escalate`. Templates are taken on trust until they are filled in."""
+    """Return (path, message) if `escalate` is invalid. Templates are checked only after they are rendered."""
     for name in given:
         if name not in ("after", "to"):
             return "escalate", f"has a field {name[:name_chars_max]!r}; it takes `after` and `to`"
@@ -193,18 +194,18 @@ def _check_deputies(name: str, to: Any) -> str | None:
     return f"must be 1 to {approvers_max} names of 1 to {approver_chars_max} characters"
 
 
-# ---- answers ---------------------------------------------------------------------------------------------------
+# ---- Responses ---------------------------------------------------------------------------------------------
 
 
 def decision_port_of(spec: ApprovalSpec | None, response: Mapping[str, Value]) -> Value:
-    """The port that an answer takes."""
+    """Return the port that a response selects."""
     if spec is not None and spec.choices:
         return response.get(CHOICE)
     return "approved" if response.get("approved") is True else "rejected"
 
 
 def example_response(spec: ApprovalSpec) -> str:
-    """The least answer, for people."""
+    """Return a minimal example response to show to users."""
     begin = f'{{"{CHOICE}": {json_form(spec.choices[0])}' if spec.choices else '{"approved": true'
     port = spec.choices[0] if spec.choices else "approved"
     required = [
@@ -216,10 +217,11 @@ def example_response(spec: ApprovalSpec) -> str:
 def validate_response(
     spec: ApprovalSpec, response: Value, *, unread: Collection[str] = (), beside: Collection[str] = ("by",)
 ) -> list[ValidationIssue]:
-    """What is wrong with an answer, each by the name of its field; no text has a value of it.
+    """Return the problems of a response, by field name. No message contains a submitted value.
 
-    `unread`: fields of which only the type is known, as they lie in the payload store. `beside`: what it may have that
-    is no part of it."""
+    `unread` lists fields whose values are in the payload store, so only their type is known. `beside` lists keys that
+    are allowed but are not part of the response.
+    """
     if type(response) is not dict:
         return [ValidationIssue("payload", "must be an object")]
     found: list[ValidationIssue] = []
@@ -258,7 +260,7 @@ def _is_required(field: FormField, port: Value) -> bool:
 
 
 def form_values_of(spec: ApprovalSpec, response: Mapping[str, Value]) -> dict[str, Value]:
-    """Every field of the form: what was said, else its default, else null."""
+    """Return every form field with its submitted value, or else its default, or else None."""
     return {
         name: field.spec.default if response.get(name) is None else response[name]
         for name, field in spec.form.items()

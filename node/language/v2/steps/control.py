@@ -1,9 +1,10 @@
-"""The step types that level 2 adds, and those whose level-1 form is a marker only: waits, guards, set, fail, log.
-Approvals have a file of their own.
+"""Control steps of language version 2: waits, guards, loops, `set`, `fail` and `log`.
 
-A wait step answers first what it waits for (`wait`), and makes its result when that is over (`run`, with
-`state.resumed`). Guards are compiled into the policy of the step that feeds them; what stands here is what they make of
-its outcome. A step that has failed, and whose failure is handled, hands on an error value (`caught_error`).
+These types are new in version 2, or are only markers in version 1. Approvals are in `approval.py`.
+
+A wait step has two functions. `wait` returns what to wait for, and `run` builds the result from `state.resumed`
+afterwards. A guard is compiled into the policy of the step before it, so the code here only interprets that step's
+outcome. A step whose failure is handled produces an error value (see `caught_error`).
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from node.language.v2.steps.expression_steps import array_of, condition_holds, s
 from node.language.values import Value, json_form
 
 FOR_EACH_ITEMS_MAX = 100_000
-"""Items of one loop, unless the step says otherwise: each is a scope in the state of the execution while it runs."""
+"""The default limit on loop items. Each running item is a scope in the execution's state."""
 WHILE_ROUNDS_MAX = 100
 
 _NOT_RETRIED_BY_POLICY = frozenset({"cancelled", "cannot_continue", "terminated"})
@@ -39,7 +40,7 @@ def _first_input(inputs: Sequence[Value]) -> Value:
 
 
 def caught_error(value: Value) -> Mapping[str, Value] | None:
-    """The error in an error value, `{"error": {code, message, …}, "failed_step": id}`; None for any other value."""
+    """Return the error inside `{"error": {code, message, …}, "failed_step": id}`, or None for any other value."""
     if (
         type(value) is dict
         and len(value) == 2
@@ -53,7 +54,10 @@ def caught_error(value: Value) -> Mapping[str, Value] | None:
 def error_value(
     step_id: str, *, code: str, message: str, type: str, attempts: int, item: str = "", place: str = ""
 ) -> dict[str, Value]:
-    """What a step whose failure is handled hands on in place of its result. `item` and `place`: of a failed loop."""
+    """Build the value that replaces the result of a step whose failure is handled.
+
+    `item` and `place` identify the failed item of a loop.
+    """
     error = {"code": code, "message": message, "step": step_id, "type": type, "attempts": float(attempts)}
     if place:
         error |= {"item": item, "place": place}
@@ -64,19 +68,19 @@ def error_value(
 
 
 def run_set(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """An object of values; each may be a template."""
+    """Return the step's `values` object, with its templates rendered."""
     return dict(_data(step)["values"])
 
 
 def run_fail(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Fails with the author's own message and code; never retried."""
+    """Fail with the author's message and code. The failure is never retried."""
     data = _data(step)
     message = _to_text(data.get("message") or "the workflow failed here")
     raise StepFailed(message, code=_to_text(data.get("code") or "failed"), retryable=False)
 
 
 def run_log(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Writes a line to the log of the attempt; the first input passes through."""
+    """Write a line to the attempt's log, and return the first input."""
     data = _data(step)
     level = _LEVELS[data.get("level") or "info"]
     fields = {"execution_id": state.execution_id, "step_id": step.id, "fields": data.get("fields") or {}}
@@ -93,7 +97,7 @@ def _to_text(value: Value) -> str:
 
 
 def wait_delay(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend | None:
-    """For `duration`, or until a time on the calendar."""
+    """Wait for `duration`, or until the time in `until`."""
     data = _data(step)
     if data.get("until") is not None:
         zone = [data["zone"]] if "zone" in data else []
@@ -108,20 +112,20 @@ def wait_delay(step: Step, inputs: Sequence[Value], state: RunState, services: S
 
 
 def run_delay(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first input, after the wait."""
+    """Return the first input after the wait."""
     data = _data(step)
     when = "until" if data.get("until") is not None else "duration"
     return {"value": _first_input(inputs), when: data[when], "delayed": True}
 
 
 def wait_signal(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend:
-    """For a signal by name, at most `timeout`."""
+    """Wait for a named signal, for at most `timeout`."""
     data = _data(step)
     return Suspend("signal", duration_s=timeout_s_of(step, data), name=_to_text(data["name"]))
 
 
 def timeout_s_of(step: Step, data: Mapping[str, Any]) -> float | None:
-    """So long it waits for a signal at most; None: for ever."""
+    """Return the step's signal timeout in seconds, or None if it waits indefinitely."""
     if data.get("timeout") is None:
         return None
     seconds = duration_s(data["timeout"])
@@ -131,7 +135,7 @@ def timeout_s_of(step: Step, data: Mapping[str, Any]) -> float | None:
 
 
 def run_wait_signal(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """What the signal carried; ports `received` and `timeout`."""
+    """Return the signal's payload. The ports are `received` and `timeout`."""
     received = state.resumed
     timed_out = received is None
     return {
@@ -147,13 +151,13 @@ def run_wait_signal(step: Step, inputs: Sequence[Value], state: RunState, servic
 
 
 def run_retry(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The value of the step that it retries. That step's attempts are in the execution's history."""
+    """Return the value of the retried step. Its attempts are recorded in the execution's history."""
     _reraise_if_error(_first_input(inputs))
     return {"value": _first_input(inputs), "success": True}
 
 
 def _reraise_if_error(value: Value) -> None:
-    """Fail again with a failure that only a guard further on handles."""
+    """If the value is an error value, raise it again so that a later guard can handle it."""
     error = caught_error(value)
     if error is not None:
         kind = _to_text(error.get("type") or "")
@@ -161,7 +165,7 @@ def _reraise_if_error(value: Value) -> None:
 
 
 def run_timeout(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The value of the step that it bounds; with another action than `error`, a marker instead of a failure."""
+    """Return the guarded step's value. A timeout fails the step, unless `timeout_action` asks for a marker."""
     data, value = _data(step), _first_input(inputs)
     error = caught_error(value)
     if error is None:
@@ -172,7 +176,7 @@ def run_timeout(step: Step, inputs: Sequence[Value], state: RunState, services: 
 
 
 def run_try_catch(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The value of the step that it watches, or the fallback when that has failed for good."""
+    """Return the guarded step's value, or the fallback if that step has failed permanently."""
     data, value = _data(step), _first_input(inputs)
     error = caught_error(value)
     if error is None:
@@ -192,11 +196,11 @@ def run_try_catch(step: Step, inputs: Sequence[Value], state: RunState, services
     return result
 
 
-# --- other executions -------------------------------------------------------------------------------------
+# --- Child executions ---------------------------------------------------------------------------------------
 
 
 def wait_sub_workflow(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend:
-    """For an execution of a registered workflow, which the coordinator starts."""
+    """Ask the coordinator to start a registered workflow, and wait for that execution."""
     data = _data(step)
     given = data.get("inputs")
     if given is None:
@@ -212,7 +216,7 @@ def wait_sub_workflow(step: Step, inputs: Sequence[Value], state: RunState, serv
 
 
 def run_sub_workflow(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The final output of the other execution; its failure is this step's."""
+    """Return the child execution's final output, or fail with its error."""
     outcome = state.resumed
     if type(outcome) is not dict:
         raise StepFailed("the sub-workflow reported no outcome", code="sub_workflow_failed", retryable=True)
@@ -233,7 +237,7 @@ def run_sub_workflow(step: Step, inputs: Sequence[Value], state: RunState, servi
 
 
 def wait_cache(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend:
-    """The coordinator keeps the cache: it answers at once."""
+    """Send the cache operation to the coordinator, which stores the cache and responds immediately."""
     data = _data(step)
     operation, key = data["cache_op"], _to_text(data["cache_key"])
     if operation == "set" and not inputs:
@@ -246,7 +250,7 @@ def wait_cache(step: Step, inputs: Sequence[Value], state: RunState, services: S
 
 
 def run_cache(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """What the cache held, or that it holds the value now."""
+    """Return the result of the cache operation."""
     data, response = _data(step), state.resumed
     operation, key = data["cache_op"], _to_text(data["cache_key"])
     if operation == "set":
@@ -258,7 +262,7 @@ def run_cache(step: Step, inputs: Sequence[Value], state: RunState, services: Se
 
 
 def wait_rate_limiter(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend:
-    """For a place among `max_requests` in any window of `per_duration`, over all executions with the same key."""
+    """Wait for one of `max_requests` slots per `per_duration`, shared by all executions with the same key."""
     data = _data(step)
     window_s = duration_s(data["per_duration"])
     if window_s is None or window_s <= 0 or data["max_requests"] < 1:
@@ -272,7 +276,7 @@ def wait_rate_limiter(step: Step, inputs: Sequence[Value], state: RunState, serv
 
 
 def run_rate_limiter(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first input, when its place has come."""
+    """Return the first input once the rate limit allows it."""
     data = _data(step)
     return {
         "value": _first_input(inputs),
@@ -283,7 +287,7 @@ def run_rate_limiter(step: Step, inputs: Sequence[Value], state: RunState, servi
 
 
 def wait_throttle(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend:
-    """For 1 / requests_per_second since the one before, over all executions with the same key."""
+    """Wait until 1 / `requests_per_second` after the previous request with the same key, in any execution."""
     data = _data(step)
     rate = data["requests_per_second"]
     if rate <= 0:
@@ -295,7 +299,7 @@ def wait_throttle(step: Step, inputs: Sequence[Value], state: RunState, services
 
 
 def run_throttle(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first input, when its turn has come."""
+    """Return the first input once the throttle allows it."""
     return {
         "value": _first_input(inputs),
         "throttled": True,
@@ -307,7 +311,7 @@ def run_throttle(step: Step, inputs: Sequence[Value], state: RunState, services:
 
 
 def wait_for_each(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend | None:
-    """For the bodies of all items; none without items."""
+    """Wait for the loop body to run for each item. Return None if there are no items."""
     data = _data(step)
     given = [data["items"]] if "items" in data else inputs
     if given and given[0] is None:
@@ -327,7 +331,7 @@ def wait_for_each(step: Step, inputs: Sequence[Value], state: RunState, services
 
 
 def run_for_each(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The results of all bodies in the order of the items; null for one that failed and was tolerated."""
+    """Return the body results in item order, with null for each tolerated failure."""
     _, results, failures, last_error = state.resumed or (None, [], 0.0, None)
     result: dict[str, Value] = {
         "results": results,
@@ -339,7 +343,7 @@ def run_for_each(step: Step, inputs: Sequence[Value], state: RunState, services:
 
 
 def spawn(items: list[Value], max_concurrency: int, tolerated_failures: int, carry: Value = None) -> Suspend:
-    """A wait for bodies to run, one for each item; `carry` comes back with their results."""
+    """Return a wait that runs the body once per item. `carry` is returned with the results."""
     request = {
         "items": items,
         "max_concurrency": max(1, max_concurrency),
@@ -352,12 +356,12 @@ def spawn(items: list[Value], max_concurrency: int, tolerated_failures: int, car
 def wait_while_loop(
     step: Step, inputs: Sequence[Value], state: RunState, services: Services
 ) -> Suspend | None:
-    """For the first round; none when the condition does not hold at once."""
+    """Wait for the first iteration. Return None if the condition is false from the start."""
     return _next_round(step, _first_input(inputs), 0, state, services)
 
 
 def run_while_loop(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The value after the last round, or a Suspend for one more."""
+    """Return the value after the last iteration, or a `Suspend` for another iteration."""
     condition = _data(step)["condition"]
     if state.resumed is None:
         return {"final_value": _first_input(inputs), "iterations": 0.0, "condition": condition}

@@ -1,7 +1,7 @@
-"""The step types of level 2 whose data holds expressions.
+"""The step types of language version 2 whose data contains expressions.
 
-Results have the shapes of level 1 (docs/language.md), so that people find what they know; what level 1 passes over in
-silence (no array, a condition that is no boolean, an element that cannot be evaluated) is an error here.
+Results have the same shapes as in version 1 (docs/language.md). Cases that version 1 silently ignores are errors here:
+an input that is not an array, a non-boolean condition, and an element that cannot be evaluated.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ ARRAY_KEYS = (
     "range", "filtered", "results", "sorted", "sliced", "reversed", "unique", "flattened", "chunks", "compacted",
     "sample", "zipped", "passed", "transposed", "items", "data", "values", "array",
 )  # fmt: skip
-"""Where an array step looks for the array when its input is the result object of another array step; the first wins."""
+"""The keys where an array step looks for its array in another step's result. The first match wins."""
 
 
 def scope_of(inputs: Sequence[Value], state: RunState, services: Services, **names: Value) -> ExpressionScope:
-    """The scope of an expression of a step; `names` come on top."""
+    """Build the scope for a step's expressions. `names` adds or overrides names."""
     current = inputs[0] if inputs else None
     loop = state.loop
     scope: dict[str, Value] = {
@@ -57,7 +57,7 @@ def _data(step: Step) -> dict[str, Any]:
 
 
 def _compiled(step: Step, field: str, text: Value) -> CompiledExpression:
-    """The expression in `field`. Raises StepFailed naming step, field and place."""
+    """Compile the expression in `field`. Raises `StepFailed` with the step type, field and position."""
     if type(text) is not str:
         raise StepFailed(
             f"{step.type} needs an expression in {field!r}", code="invalid_data", retryable=False
@@ -69,7 +69,7 @@ def _compiled(step: Step, field: str, text: Value) -> CompiledExpression:
 
 
 def expression_failure(step: Step, field: str, error: ExpressionError) -> StepFailed:
-    """The failure of a step whose expression cannot be evaluated."""
+    """Convert an expression error to a non-retryable step failure."""
     return StepFailed(f"{step.type}.{field}: {error}", code="expression", retryable=False)
 
 
@@ -80,7 +80,7 @@ def _first(step: Step, inputs: Sequence[Value]) -> Value:
 
 
 def array_of(step: Step, inputs: Sequence[Value]) -> list[Value]:
-    """The array that a step works on: its first input, or the main array of another array step's result."""
+    """Return the step's first input as an array, or the main array of another array step's result."""
     value = _first(step, inputs)
     if not isinstance(value, (list, dict)):
         value = to_plain_value(value)
@@ -96,7 +96,7 @@ def array_of(step: Step, inputs: Sequence[Value]) -> list[Value]:
 
 
 class ElementEvaluator:
-    """An expression over the elements of an array: one scope, whose `item` and `index` move."""
+    """Evaluates an expression for each element of an array, and reuses one scope for all of them."""
 
     __slots__ = ("compiled", "field", "scope", "step")
 
@@ -138,7 +138,6 @@ class ElementEvaluator:
 
 
 def run_expression(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The value of the expression."""
     compiled = _compiled(step, "expression", _data(step)["expression"])
     try:
         return compiled.evaluate(scope_of(inputs, state, services))
@@ -147,7 +146,7 @@ def run_expression(step: Step, inputs: Sequence[Value], state: RunState, service
 
 
 def condition_holds(step: Step, field: str, text: Value, scope: ExpressionScope) -> bool:
-    """Whether the condition in `field` holds. Raises StepFailed when it cannot be evaluated or is no boolean."""
+    """Evaluate the condition in `field`. Raises `StepFailed` if that fails or the result is not a boolean."""
     try:
         return _compiled(step, field, text).condition(scope)
     except ExpressionError as error:
@@ -155,7 +154,7 @@ def condition_holds(step: Step, field: str, text: Value, scope: ExpressionScope)
 
 
 def run_condition(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first input with whether it meets the condition; ports `true` and `false`."""
+    """Return the first input and whether it meets the condition. The ports are `true` and `false`."""
     text = _data(step)["condition"]
     met = condition_holds(step, "condition", text, scope_of(inputs, state, services))
     return {
@@ -169,7 +168,7 @@ def run_condition(step: Step, inputs: Sequence[Value], state: RunState, services
 
 
 def run_switch(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first case whose condition holds, else the default; each case's `output_path` is a port."""
+    """Select the first matching case, or the default. The `output_path` of each case is a port."""
     scope, value = scope_of(inputs, state, services), inputs[0] if inputs else None
     cases = _data(step)["cases"]
     for position, case in enumerate(cases):
@@ -196,7 +195,7 @@ def run_switch(step: Step, inputs: Sequence[Value], state: RunState, services: S
 
 
 def run_filter(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The elements that meet the condition."""
+    """Return the elements that meet the condition."""
     items, condition = array_of(step, inputs), _data(step)["condition"]
     elements = ElementEvaluator(step, "condition", condition, state, services, items)
     selected = [item for index, item in enumerate(items) if elements.matches(index, item)]
@@ -212,7 +211,7 @@ def run_filter(step: Step, inputs: Sequence[Value], state: RunState, services: S
 
 
 def run_map(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """An expression's value, or a field, of each element."""
+    """Map each element to an expression's value or to one of its fields."""
     items, data = array_of(step, inputs), _data(step)
     if data.get("field"):
         results = [_field_of(step, item, data["field"], index) for index, item in enumerate(items)]
@@ -230,7 +229,7 @@ def run_map(step: Step, inputs: Sequence[Value], state: RunState, services: Serv
 
 
 def _field_of(step: Step, item: Value, field: str, index: int = -1) -> Value:
-    """A field of an element, null where it has none."""
+    """Return a field of an element, or None if it is missing."""
     if type(item) is not dict:
         which = f" at {describe_element(index, item)}" if index >= 0 else ""
         raise StepFailed(
@@ -242,7 +241,7 @@ def _field_of(step: Step, item: Value, field: str, index: int = -1) -> Value:
 
 
 def run_reduce(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """One value out of all elements: the expression sees `accumulator`, `item` and `index`."""
+    """Reduce the elements to one value. The expression can read `accumulator`, `item` and `index`."""
     items, data = array_of(step, inputs), _data(step)
     start = data.get("initial_value")
     accumulator = start if "initial_value" in data else 0.0
@@ -264,7 +263,7 @@ def run_reduce(step: Step, inputs: Sequence[Value], state: RunState, services: S
 
 
 def _condition_field(data: dict[str, Any]) -> tuple[str, Value]:
-    """find and partition: `condition`, or `expression` as the editor writes it."""
+    """Return the name and text of the condition of `find` or `partition`. The editor calls it `expression`."""
     return (
         ("condition", data["condition"])
         if data.get("condition") is not None
@@ -273,7 +272,7 @@ def _condition_field(data: dict[str, Any]) -> tuple[str, Value]:
 
 
 def run_find(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first element that meets the condition."""
+    """Return the first element that meets the condition."""
     items, data = array_of(step, inputs), _data(step)
     field, condition = _condition_field(data)
     elements = ElementEvaluator(step, field, condition, state, services, items)
@@ -284,7 +283,7 @@ def run_find(step: Step, inputs: Sequence[Value], state: RunState, services: Ser
 
 
 def run_partition(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The elements that meet the condition, and the others."""
+    """Split the elements into those that meet the condition and the rest."""
     items, data = array_of(step, inputs), _data(step)
     field, condition = _condition_field(data)
     elements = ElementEvaluator(step, field, condition, state, services, items)
@@ -310,7 +309,7 @@ def _key_function(
     services: Services,
     items: list[Value],
 ) -> Callable[[int, Value], Value] | None:
-    """What elements are sorted, grouped or compared by: the expression `key`, or the first given of `fields`."""
+    """Return the key function for sorting, grouping or comparing: `key`, or else the first of `fields` that is set."""
     if data.get("key"):
         return ElementEvaluator(step, "key", data["key"], state, services, items).evaluate
     for name in fields:
@@ -321,7 +320,7 @@ def _key_function(
 
 
 def run_sort(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Sorted by `key` (expression) or `field`, `order` asc or desc; stable, nulls first."""
+    """Sort by the `key` expression or by `field`, in `asc` or `desc` order. The sort is stable, with nulls first."""
     items, data = array_of(step, inputs), _data(step)
     order = (data.get("order") or "asc").lower()
     key = _key_function(step, data, ("field",), state, services, items)
@@ -335,7 +334,7 @@ def run_sort(step: Step, inputs: Sequence[Value], state: RunState, services: Ser
 
 
 def run_unique(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The first of each, by `key` (expression), `field` or `by_field`."""
+    """Remove duplicates by the `key` expression, `field` or `by_field`. The first occurrence stays."""
     items, data = array_of(step, inputs), _data(step)
     key = _key_function(step, data, ("field", "by_field"), state, services, items)
     seen: dict[str, Value] = {}
@@ -360,7 +359,7 @@ _AGGREGATES: dict[str, tuple[str, Callable[[list[Value]], Value]]] = {
 
 
 def run_group_by(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Elements by the text of `key` (expression), `field` or `key_field`, with an aggregate."""
+    """Group elements by the text of the `key` expression, `field` or `key_field`, and aggregate each group."""
     items, data = array_of(step, inputs), _data(step)
     key = _key_function(step, data, ("field", "key_field"), state, services, items)
     if key is None:
@@ -405,7 +404,7 @@ def _number_of(step: Step, item: Value, field: str) -> Value:
 
 
 def run_flat_map(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The arrays that an expression or a field gives for each element, as one array."""
+    """Concatenate the arrays that an expression or a field yields for each element."""
     items, data = array_of(step, inputs), _data(step)
     if data.get("expression"):
         elements = ElementEvaluator(step, "expression", data["expression"], state, services, items)

@@ -1,7 +1,7 @@
-"""The http step of level 2: any method, headers, query, body, expected statuses, named clients.
+"""The `http` step of language version 2, with any method, headers, query, body, statuses and connections.
 
-The address rules and the request itself are the client's in Services; a write carries the task's idempotency key, so
-that a sink which knows the key has the effect once.
+The HTTP client in `Services` enforces the URL rules and sends the request. A write carries the task's idempotency key,
+so a server that honors the key applies it only once.
 """
 
 from __future__ import annotations
@@ -42,20 +42,23 @@ READ_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 METHODS = ("GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS")
 RETRYABLE_STATUSES = frozenset({408, 425, 429, 500, 502, 503, 504})
 _HEADERS_MAX = 100
-_TOKEN = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")  # what a name of a header may be
+_TOKEN = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")  # A valid header name.
 _ABSOLUTE = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
 _IGNORED_URL_CHARACTERS = re.compile(r"\A[\x00- ]+|[\t\r\n]+")
-"""What the URL standard does not count as part of an address: a value that was read from a file may end its line."""
+"""Characters that the URL standard strips, such as the trailing newline of a value read from a file."""
 
 
 def method_of(data: Mapping[str, Any]) -> str:
-    """What a step asks with; a form is posted where it says nothing."""
+    """Return the step's HTTP method. The default is POST if it has a form, and GET otherwise."""
     has_form = data.get("form") is not None or data.get("multipart") is not None
     return str(data.get("method") or ("POST" if has_form else "GET")).upper()
 
 
 async def run_http(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """The body of the answer (JSON as a value, else text or bytes), or with `response: full` status and headers too."""
+    """Send the request and return the response body as parsed JSON, text or bytes.
+
+    With `response: full`, the result also has the status, headers and cookies.
+    """
     data, settings = step.data or {}, services.settings
     if not settings.allow_http:
         raise StepFailed(
@@ -107,7 +110,7 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
 
 
 def _slash_hint(step: Step, url: str, status: int) -> str:
-    """For who has put several parts of a path into one template."""
+    """Return a hint if a 400 or 404 may be caused by several path segments in one template value."""
     template = str((step.raw or {}).get("url"))
     if (
         status not in (400, 404)
@@ -162,7 +165,7 @@ def _build_request(
 
 
 async def _connection(step: Step, client: Any, services: Services) -> NamedClient | None:
-    """The tenant's, where the step names one by fixed text that the node's file has not."""
+    """Return the tenant's connection, if the step names one literally that the node's clients file lacks."""
     if (
         services.ask_client is None
         or client in services.http_clients
@@ -173,7 +176,10 @@ async def _connection(step: Step, client: Any, services: Services) -> NamedClien
 
 
 async def _with_client_secrets(step: Step, client: Any, services: Services) -> Services:
-    """Of a client that is chosen as the step runs only its own are asked for, whatever other steps have read."""
+    """Return the services with the secrets for the client's headers.
+
+    For a client that is chosen at run time, only its own secrets are fetched, regardless of what other steps have read.
+    """
     if services.ask_secret is None or client not in services.http_clients:
         return services
     if client == (step.raw or {}).get("client"):
@@ -205,7 +211,7 @@ def _named_client(name: Any, services: Services) -> NamedClient:
 
 
 def client_secrets(name: Any, clients: Mapping[str, NamedClient]) -> frozenset[str]:
-    """The secrets that the headers of a named client read; of all, when only the running step knows its name."""
+    """Return the secrets that a client's headers read, or those of all clients if the name is a template."""
     if type(name) is not str:
         return frozenset()
     chosen = clients.values() if "{{" in name else [clients[name]] if name in clients else []
@@ -215,8 +221,10 @@ def client_secrets(name: Any, clients: Mapping[str, NamedClient]) -> frozenset[s
 
 
 def request_url_of(data: Mapping[str, Any], named: NamedClient | None) -> str:
-    """The address asked for, as it is written but for dots that lead up. Under a named client it stays below the base
-    URL, whose host gets the client's headers."""
+    """Return the request URL, with its dot segments resolved and the query appended.
+
+    With a connection, the URL must stay under the base URL, because its host receives the connection's headers.
+    """
     url = _IGNORED_URL_CHARACTERS.sub("", str(data["url"]))
     url = uris.resolve(url, url) if named is None else _resolve_under_base_url(named, url)
     query = encoded_fields("http.query", data.get("query") or {})
@@ -235,7 +243,7 @@ def _resolve_under_base_url(named: NamedClient, url: str) -> str:
 
 
 def checked_headers(given: Any) -> dict[str, str]:
-    """With their names in lower case. Raises StepFailed."""
+    """Validate headers and return them with lowercase names. Raises `StepFailed`."""
     headers: dict[str, str] = {}
     for name, value in (given or {}).items():
         text = scalar_text(value)
@@ -256,7 +264,7 @@ def checked_headers(given: Any) -> dict[str, str]:
 
 
 def _is_expected_status(given: Any, status: int) -> bool:
-    """`[200, "4xx"]`; without it any 2xx."""
+    """Return whether the status matches a list such as `[200, "4xx"]`. The default is any 2xx."""
     if given is None:
         return 200 <= status < 300
     for item in given if isinstance(given, list) else [given]:

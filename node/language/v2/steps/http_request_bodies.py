@@ -1,7 +1,6 @@
-"""What a request carries: fields as queries and forms write them, files, texts, JSON.
+"""Encodes HTTP query strings and request bodies: forms, files, text and JSON.
 
-A name may have several values: an array is one after the other. Null is none. An object, which no form knows, is its
-JSON.
+In a form or query, an array repeats its name for each value, null is omitted, and an object is sent as JSON.
 """
 
 from __future__ import annotations
@@ -20,20 +19,20 @@ from node.language.values import Bytes, Value
 FORM: Final = "application/x-www-form-urlencoded"
 _FILE_KEYS: Final = frozenset({"content", "name", "type"})
 _NAME_ESCAPES: Final = {'"': "%22", "\r": "%0D", "\n": "%0A"}
-"""How browsers write these in the names of parts (RFC 7578, section 4.2, leaves it to them)."""
+"""The escapes that browsers use in part names. RFC 7578, section 4.2, does not prescribe any."""
 _CHARSET: Final = re.compile(r"charset\s*=[^;]*", re.IGNORECASE)
 _TYPE: Final = re.compile(r"[ -~]+/[ -~]+")
 
 
 def encoded_fields(path: str, fields: Mapping[str, Value]) -> str:
-    """`a=1&b=x+y`. Raises StepFailed for a file."""
+    """URL-encode fields as `a=1&b=x+y`. Raises `StepFailed` if a value is a file."""
     return urlencode([(name, _text(path, name, value)) for name, value in _iter_fields(fields)])
 
 
 def encode_request_body(data: Mapping[str, Any], given_type: str) -> tuple[bytes, str] | None:
-    """The body that a step's `body`, `form` or `multipart` asks for, and its content type; None: none of them.
+    """Return the encoded `body`, `form` or `multipart` of a step with its content type, or None.
 
-    `given_type` is the content type that the step names itself, or "". Raises StepFailed.
+    `given_type` is the content type that the step sets, or "". Raises `StepFailed`.
     """
     kinds = [name for name in ("body", "form", "multipart") if data.get(name) is not None]
     if len(kinds) > 1:
@@ -53,7 +52,7 @@ def encode_request_body(data: Mapping[str, Any], given_type: str) -> tuple[bytes
 
 
 def _encode_text(text: str, given_type: str) -> tuple[bytes, str]:
-    """In the charset that its type names; what that cannot write is UTF-8, and the type says so."""
+    """Encode text in the content type's charset. If that fails, use UTF-8 and update the content type."""
     try:
         return text.encode(charset(given_type) or "utf-8"), given_type
     except UnicodeEncodeError:
@@ -78,7 +77,7 @@ def _text(path: str, name: str, value: Value) -> str:
 
 
 def _multipart(fields: Mapping[str, Value]) -> tuple[bytes, str]:
-    """Fields and files. The same ones have the same bytes, so each attempt sends the same."""
+    """Encode fields and files. The boundary is a content hash, so every attempt sends the same bytes."""
     parts = [_part(name, value) for name, value in _iter_fields(fields)]
     digest = hashlib.sha256()
     for part in parts:

@@ -1,4 +1,4 @@
-"""What the body of an answer says: the value of its JSON, text in its charset, or the bytes of a file."""
+"""Decodes an HTTP response body as JSON, as text in its charset, or as the bytes of a file."""
 
 from __future__ import annotations
 
@@ -13,21 +13,23 @@ from node.language.steps.json_text import decode_whole
 from node.language.values import Bytes, Value
 
 PREVIEW_CHARS: Final = 200
-"""Of an answer, in error texts."""
+"""The length of a response preview in error messages."""
 _NAME_CHARS_MAX: Final = 255
 _PARAMETER: Final = re.compile(r';\s*([^=;\s]+)\s*=\s*("(?:[^"\\]|\\.)*"|[^;]*)')
 _IS_FILE: Final = re.compile(
     r"(?:image|audio|video|font)/(?!.*(?:xml|mpegurl)$)|application/(?:pdf|zip|gzip)$"
 )
-"""Bytes, even where each of them is a letter. What is neither this nor text by its type is text if it reads as such."""
+"""Media types that are always bytes. A type that is neither this nor `_IS_TEXT` is text if it decodes as text."""
 _IS_TEXT: Final = re.compile(r"text/|.*[/+](?:json|xml|javascript|yaml|csv|x-www-form-urlencoded)$")
 _VALID_NON_ASCII: Final = re.compile(r"[^\x00-\x7f\ufffd]")
 _CONTROL_BYTE: Final = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 
 
 def body_value(response: HttpResponse) -> Value:
-    """JSON as a value, text as text, anything else as bytes; None without a body, which a file may have that is empty.
-    Raises ValueError for JSON that is none."""
+    """Return the response body as a JSON value, text or bytes. Raises `ValueError` for invalid JSON.
+
+    An empty body gives None, unless the response is an empty file.
+    """
     kind = media_type(response.headers.get("content-type", ""))
     if not response.body and (
         response.status != 200 or response.method == "HEAD" or not _IS_FILE.match(kind)
@@ -39,14 +41,14 @@ def body_value(response: HttpResponse) -> Value:
     if isinstance(value, Bytes):
         raise ValueError("it is no text")
     try:
-        # a byte-order mark, which RFC 8259 lets readers pass over
+        # RFC 8259 allows parsers to ignore a byte-order mark.
         return decode_whole(value.removeprefix("\ufeff"))
     except RecursionError as error:
         raise ValueError(str(error)) from None
 
 
 def preview_body(response: HttpResponse) -> str:
-    """Of the body, for people."""
+    """Return the start of a text body, or the size of a binary one, for error messages."""
     value = _text_or_bytes(response)
     if isinstance(value, Bytes):
         return f"{len(value.data)} bytes{f' of {value.type}' if value.type else ''}"
@@ -54,13 +56,16 @@ def preview_body(response: HttpResponse) -> str:
 
 
 def media_type(content_type: str) -> str:
-    """`text/html` of `Text/HTML; charset=utf-8`; of several lines the first counts."""
+    """Return `text/html` for `Text/HTML; charset=utf-8`. If the header is repeated, the first one wins."""
     return re.split("[;,]", content_type)[0].strip().lower()
 
 
 def _text_or_bytes(response: HttpResponse) -> str | Bytes:
-    """UTF-8 is what texts are without a charset, and what many are that name a default of their server: text in a
-    charset of one byte for each letter is no UTF-8 by accident."""
+    """Decode the body as text if possible, and otherwise return it as `Bytes`.
+
+    UTF-8 is tried even if the header names a single-byte charset, which is often just the server's default. Text in
+    such a charset is not valid UTF-8 by accident.
+    """
     body, content_type = response.body, response.headers.get("content-type", "")
     kind, codec = media_type(content_type), charset(content_type)
     if not _IS_FILE.match(kind):
@@ -80,13 +85,13 @@ def _text_or_bytes(response: HttpResponse) -> str | Bytes:
 
 
 def _without_charset(body: bytes) -> str:
-    """Text that is no UTF-8: a damaged one if it has letters of it, else Windows-1252, as browsers read it."""
+    """Decode invalid UTF-8 as damaged UTF-8 if it has multi-byte characters, else as Windows-1252 like browsers."""
     text = body.decode("utf-8", "replace")
     return text if _VALID_NON_ASCII.search(text) else body.decode("cp1252", "replace")
 
 
 def _file_name(disposition: str) -> str | None:
-    """The name that an answer gives its file (RFC 6266), without the folders that it may name; None: it gives none."""
+    """Return the file name from `Content-Disposition` (RFC 6266) without directories, or None."""
     found = {
         name.lower(): _unquoted(value) for name, value in reversed(_PARAMETER.findall(f";{disposition}"))
     }
@@ -99,7 +104,10 @@ def _file_name(disposition: str) -> str | None:
 
 
 def charset(content_type: str) -> str:
-    """The codec of `charset`, as a token, quoted, or in the single quotes that some write; "" for what is none."""
+    """Return the codec for the `charset` parameter, which may be in single or double quotes.
+
+    Returns "" if the charset is missing, unsupported or UTF-8.
+    """
     for name, value in _PARAMETER.findall(content_type):
         if name.lower() == "charset":
             return codec_for_charset(re.sub(r"\\(.)", r"\1", value).strip(" \t\"'"))

@@ -1,10 +1,11 @@
-"""Templates in the `url` of an `http` step: what the workflow writes is address, what a value brings is encoded there.
+"""Renders templates in the `url` of an `http` step, and percent-encodes the inserted values.
 
     https://files.example/{{ inputs.name }}/rows?owner={{ inputs.owner }}
 
-A text inside an expression is written too, such as `"&page="` in `{{ more ? "&page=" + n : "" }}`. Three things go in
-as they are: the beginning of the address up to the first `/` behind its host, whole fields of a query (`?{{ fields }}`)
-and escapes (`%2F`). So does a template that is all of the address, which is none of this file's.
+Literal text is not encoded. That includes string literals in expressions, such as `"&page="` in
+`{{ more ? "&page=" + n : "" }}`. Three kinds of values are also inserted unchanged: the start of the URL up to the
+first `/` after the host, whole query fields (`?{{ fields }}`), and existing escapes (`%2F`). A template that is the
+entire URL is not encoded either, and is handled outside this module.
 """
 
 from __future__ import annotations
@@ -28,14 +29,14 @@ _TO_HOST: Final = re.compile(r"(?:[^/?#]*:)?//")
 
 
 class UrlPart(NamedTuple):
-    """Of an address: a text that the workflow writes, or a value."""
+    """A piece of a URL: either literal text from the workflow, or an inserted value."""
 
     value: Value
     is_literal: bool
 
 
 class UrlComponent(Enum):
-    """Where in an address something stands."""
+    """The component of a URL that a piece belongs to."""
 
     BEGINNING = auto()
     PATH = auto()
@@ -44,8 +45,11 @@ class UrlComponent(Enum):
 
 
 def compile_url_template(text: str, *, is_relative: bool) -> DataTemplate | None:
-    """The template of an address; None where the text is no template, or nothing but one. `below_client`: the address
-    is a path below that of a named client. Raises ExpressionError with the place."""
+    """Compile a URL template. Return None if the text has no expression, or is a single expression.
+
+    `is_relative` means that the URL is a path under a connection's base URL. Raises `ExpressionError` with the position
+    of the error.
+    """
     pieces = split_template(text)
     expressions = tuple(piece for piece in pieces if isinstance(piece, CompiledExpression))
     if not expressions or _is_whole_url(pieces, is_relative=is_relative):
@@ -63,12 +67,12 @@ def compile_url_template(text: str, *, is_relative: bool) -> DataTemplate | None
 
 
 def _is_whole_url(pieces: Sequence[str | CompiledExpression], *, is_relative: bool) -> bool:
-    """Whether one template is all of the address. Below a client `/{{ path }}` is the same as `{{ path }}`."""
+    """Return whether one expression is the entire URL. In a relative URL, `/{{ path }}` also counts."""
     return len(pieces) == 1 or (is_relative and len(pieces) == 2 and pieces[0] == "/")
 
 
 def build_url(parts: Iterable[UrlPart], *, is_relative: bool) -> str:
-    """The address of its parts. Raises ExpressionError for a value that no path can hold."""
+    """Join and encode the parts of a URL. Raises `ExpressionError` if a value would cause path traversal."""
     groups = [
         (is_literal, [part.value for part in group])
         for is_literal, group in groupby([p for p in parts if p.value != ""], key=lambda p: p.is_literal)
@@ -100,7 +104,7 @@ def build_url(parts: Iterable[UrlPart], *, is_relative: bool) -> str:
 
 
 def component_after(component: UrlComponent, text: str, *, is_first: bool, is_relative: bool) -> UrlComponent:
-    """The place of what follows a written text, which itself begins at `place`."""
+    """Return the URL component that follows literal text that starts in `component`."""
     if component is UrlComponent.BEGINNING:
         to_host = _TO_HOST.match(text)
         if to_host is not None and (is_first or ":" in to_host[0]):
@@ -117,7 +121,7 @@ def component_after(component: UrlComponent, text: str, *, is_first: bool, is_re
 
 
 def _segments(value: Value) -> str:
-    """A value in a path: one segment of it, or several of an array."""
+    """Encode a value as one path segment, or an array as several."""
     if isinstance(value, list):
         return "/".join(
             [uris.encode_path_segment(_strip_line_ending(to_template_text(item))) for item in value]
@@ -126,17 +130,17 @@ def _segments(value: Value) -> str:
 
 
 def _strip_line_ending(text: str) -> str:
-    """Without the line end of a value that was read from a file."""
+    """Remove the trailing newline that a value read from a file may have."""
     return text.rstrip("\r\n")
 
 
-# --- what an expression writes, and what it reads --------------------------------------------------------------
+# --- Separating literals from values in an expression -------------------------------------------------------
 
 
 def parts_of(expression: CompiledExpression, scope: ExpressionScope) -> Sequence[UrlPart]:
-    """The value of an expression: its written texts and the values that it puts between them."""
+    """Evaluate an expression into its string literals and the values between them."""
     if expression.run in expression.compositions:
-        with suppress(ExpressionError, RecursionError):  # told below, with its place
+        with suppress(ExpressionError, RecursionError):  # Raised again below, with its position.
             return _evaluate(expression.run, expression.compositions, scope)[1]
     return [UrlPart(expression.evaluate(scope), False)]
 
@@ -171,7 +175,7 @@ def _evaluate(
     return value, [UrlPart(value, False)]
 
 
-# --- for who looks before it runs ------------------------------------------------------------------------------
+# --- Validation warnings ------------------------------------------------------------------------------------
 
 _MULTI_SEGMENT_NAME: Final = re.compile(
     r"(?:path|image|ref|repo|repository|full_?name|folder|dir|directory|route|endpoint|ur[il]|href|link|resource|query|params)s?\Z",
@@ -183,7 +187,7 @@ _MULTI_FIELD_NAME: Final = re.compile(
 
 
 def url_template_warnings(text: str, *, is_relative: bool) -> Iterable[str]:
-    """What may not be meant: values whose names say that they are more than one part of the address."""
+    """Warn about values whose names suggest that they span several path segments or query fields."""
     pieces = split_template(text)
     component, before = UrlComponent.BEGINNING, ""
     for at, piece in enumerate(() if _is_whole_url(pieces, is_relative=is_relative) else pieces):

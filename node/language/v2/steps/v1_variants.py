@@ -1,6 +1,6 @@
-"""Functions of level 1 that level 2 runs on other terms: what level 1 passes over in silence is an error here, or done.
+"""Version 2 variants of version 1 step functions, which reject or handle what version 1 silently ignores.
 
-They get the data of level 1 (workflow/level2/types.py).
+They receive their data in the version 1 format (node/language/v2/step_types.py).
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ def _with_data(step: Step, **fields: Any) -> Step:
 
 
 def run_range_of_numbers(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """A bound that is no number would count as 0 or 10. Long numbers are counted from 0."""
+    """Run `range`, and reject non-numeric bounds, which version 1 treats as 0 or 10.
+
+    A range of big integers is counted from 0 and then shifted.
+    """
     start, end = (step.data or {})["start"], (step.data or {})["end"]
     for name, value in (("start", start), ("end", end)):
         if value is not None and type(value) is not float and type(value) is not int:
@@ -52,7 +55,7 @@ _EXACT: Final = Arithmetic(
 
 
 def _with_exact_arithmetic(run: Callable[..., Value]) -> RunFunction:
-    """With whole numbers of any length."""
+    """Wrap a step function so that it calculates exactly with big integers."""
 
     def run_exact(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
         try:
@@ -64,7 +67,10 @@ def _with_exact_arithmetic(run: Callable[..., Value]) -> RunFunction:
 
 
 def run_zip_of_arrays(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """What is in `arrays` may be the result of an array step; what is no array would be left out. Null is none."""
+    """Run `zip`, and accept the results of array steps in `arrays`.
+
+    Nulls are skipped. Any other value that is not an array is an error, while version 1 drops it.
+    """
     given = (step.data or {})["arrays"]
     if given is None:
         return run_zip(step, inputs, state, services)
@@ -76,7 +82,7 @@ def run_zip_of_arrays(step: Step, inputs: Sequence[Value], state: RunState, serv
 
 
 def _with_values_of_level2(run: RunFunction) -> RunFunction:
-    """A `time_string` may have `t`, `z` and leap seconds, and a `number` many digits: they stay what they are."""
+    """Wrap a context step so that it preserves big integers, and time strings with `t`, `z` or a leap second."""
 
     def run_context(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
         values = [_converted(entry) for entry in (step.data or {})["context_values"] or ()]

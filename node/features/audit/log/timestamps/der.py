@@ -1,4 +1,4 @@
-"""As much of ASN.1's distinguished encoding (X.690) as time stamps need. Nothing here knows what the values mean."""
+"""The subset of ASN.1 DER (X.690) that timestamps need. This module does not interpret the values."""
 
 from __future__ import annotations
 
@@ -16,44 +16,46 @@ TIME: Final = 0x18
 SEQUENCE: Final = 0x30
 SET: Final = 0x31
 FIELD: Final = 0xA0
-"""`[0]` of a constructed value; `[1]` is one more."""
+"""The constructed context-specific tag `[0]`. Add 1 for `[1]`."""
 _LONG_TAG: Final = 0x1F
 _ARCS: Final = re.compile(rb"(?:(?:[\x81-\xff][\x80-\xff]*)?[\x00-\x7f])+")
 
 
 class DerValue(NamedTuple):
-    """One value. `whole` has tag and length too. Its methods raise ValueError for a value of another kind."""
+    """A DER value. `encoded` includes the tag and length. The methods raise `ValueError` for an unexpected tag."""
 
     tag: int
     content: bytes
     encoded: bytes
 
     def content_as(self, tag: int) -> bytes:
-        """Its content."""
+        """Return the content after checking the tag."""
         if self.tag != tag:
             raise ValueError(f"a value has the tag {self.tag:#04x} in place of {tag:#04x}")
         return self.content
 
     def children(self, tag: int = SEQUENCE) -> list[DerValue]:
-        """The values in it."""
+        """Return the nested values."""
         return decode_all(self.content_as(tag))
 
     def integer(self) -> int:
-        """Of an INTEGER."""
+        """Decode an INTEGER."""
         number = int.from_bytes(self.content_as(INTEGER), signed=True)
         if integer(number) != self.encoded:
             raise ValueError("an integer is not written in the shortest way")
         return number
 
     def oid(self) -> bytes:
-        """An OBJECT IDENTIFIER, as `oid` below gives it."""
+        """Validate an OBJECT IDENTIFIER and return it encoded, for comparison with the result of the `oid`
+        function.
+        """
         if not _ARCS.fullmatch(self.content_as(OID)):
             raise ValueError("an object identifier is not whole")
         return self.encoded
 
 
 def decode_all(text: bytes) -> list[DerValue]:
-    """Those that stand behind each other and fill it. Raises ValueError."""
+    """Decode consecutive values that fill the whole input. Raises `ValueError`."""
     found, start = [], 0
     while start < len(text):
         if len(text) - start < 2 or text[start] & _LONG_TAG == _LONG_TAG:
@@ -72,7 +74,7 @@ def decode_all(text: bytes) -> list[DerValue]:
 
 
 def decode_one(text: bytes) -> DerValue:
-    """The one that it is. Raises ValueError."""
+    """Decode exactly one value. Raises `ValueError`."""
     found = decode_all(text)
     if len(found) != 1:
         raise ValueError("something follows its end" if found else "it is empty")
@@ -80,7 +82,7 @@ def decode_one(text: bytes) -> DerValue:
 
 
 def encode(tag: int, *contents: bytes) -> bytes:
-    """A value of these contents."""
+    """Encode a value from its tag and the concatenated contents."""
     content = b"".join(contents)
     if len(content) < 0x80:
         return bytes([tag, len(content)]) + content
@@ -89,13 +91,13 @@ def encode(tag: int, *contents: bytes) -> bytes:
 
 
 def integer(number: int) -> bytes:
-    """An INTEGER."""
+    """Encode an INTEGER."""
     bits = (number if number >= 0 else ~number).bit_length()
     return encode(INTEGER, number.to_bytes(bits // 8 + 1, signed=True))
 
 
 def oid(dotted: str) -> bytes:
-    """An OBJECT IDENTIFIER."""
+    """Encode an OBJECT IDENTIFIER from its dotted form."""
     first, second, *rest = map(int, dotted.split("."))
     content = bytearray()
     for arc in (40 * first + second, *rest):

@@ -1,7 +1,7 @@
-"""What a time stamp authority is asked, and what its answer says (RFC 3161, sections 2.4.1 and 2.4.2). No I/O.
+"""Encodes timestamp requests and parses the responses (RFC 3161, sections 2.4.1 and 2.4.2). Does no I/O.
 
-`rfc3161-client` does neither for us: it makes a request of a text, never of a digest, and reads no answer whose
-certificates are in OpenSSL's order.
+`rfc3161-client` is not suitable: it cannot build a request from a digest, and it rejects responses whose certificates
+are in OpenSSL's order.
 """
 
 from __future__ import annotations
@@ -17,29 +17,29 @@ STAMP_BYTES_MAX: Final = 1024 * 1024
 SHA256: Final = der.oid("2.16.840.1.101.3.4.2.1")
 SIGNED_DATA: Final = der.oid("1.2.840.113549.1.7.2")
 STAMP_CONTENT: Final = der.oid("1.2.840.113549.1.9.16.1.4")
-_GRANTED: Final = (0, 1)  # as asked for, and with changes
+_GRANTED: Final = (0, 1)  # granted, grantedWithMods
 _TIME: Final = re.compile(rb"([0-9]{14})(?:\.([0-9]+))?Z")
 _REASON_CHARS_MAX: Final = 200
 
 
 class TimestampInvalid(Exception):
-    """The text says what is wrong with a time stamp, which it calls "it"."""
+    """A timestamp is malformed or fails verification. The message refers to the timestamp as "it"."""
 
 
 class TimestampToken(NamedTuple):
-    """A granted stamp, as it reads. Nothing of it is checked."""
+    """The parsed, unverified content of a granted timestamp."""
 
     digest: bytes
     at_ms: int
     nonce: int | None
     content: bytes
-    """What is signed: the three above, and more."""
+    """The signed bytes, which include the digest, time and nonce."""
     signed_data: list[der.DerValue]
     """The fields of CMS's `SignedData`."""
 
 
 def encode_request(digest: bytes, nonce: int) -> bytes:
-    """A `TimeStampReq` for a SHA-256, which asks for the authority's certificate too."""
+    """Encode a `TimeStampReq` for a SHA-256 digest. It also requests the authority's certificate."""
     return der.encode(
         der.SEQUENCE,
         der.integer(1),
@@ -50,13 +50,13 @@ def encode_request(digest: bytes, nonce: int) -> bytes:
 
 
 def encode_imprint(digest: bytes) -> bytes:
-    """The `MessageImprint` of a SHA-256."""
+    """Encode the `MessageImprint` of a SHA-256 digest."""
     algorithm = der.encode(der.SEQUENCE, SHA256, der.encode(der.NULL))
     return der.encode(der.SEQUENCE, algorithm, der.encode(der.OCTETS, digest))
 
 
 def parse_timestamp(response: bytes) -> TimestampToken:
-    """Of a `TimeStampResp`. Raises StampInvalid."""
+    """Parse a `TimeStampResp`. Raises `TimestampInvalid`."""
     if len(response) > STAMP_BYTES_MAX:
         raise TimestampInvalid("it has more than 1 MiB")
     try:

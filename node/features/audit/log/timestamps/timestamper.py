@@ -1,4 +1,4 @@
-"""The leader has segments time-stamped, in their order. Nothing waits for that."""
+"""Obtains timestamps for segments in order, on the leader. No other work waits for them."""
 
 from __future__ import annotations
 
@@ -12,26 +12,26 @@ from node.features.audit.log.state import StoreTimestamp
 from node.features.audit.log.timestamps.tsa_client import fetch_timestamp
 
 _AGE_MS_MAX: Final = 23 * 3_600_000
-"""An older segment gets no stamp of its own, which a check would call late. The next one covers it."""
+"""An older segment gets no timestamp, because verification would report it as late. The next timestamp covers it."""
 _CLOCK_SKEW_MS_MAX: Final = 240_000
-"""A check refuses a stamp that is five minutes earlier than its records."""
+"""The limit on how far the authority's clock may lag. Verification rejects a timestamp that is five minutes early."""
 
 
 class SegmentTimestamper:
-    """Of one voter, for when it leads."""
+    """A voter's timestamping job, which runs only while it is the leader."""
 
     def __init__(self, coordinator: Coordinator, url: str) -> None:
         self._coordinator = coordinator
         self._url = url
-        self._last_requested = 0  # the newest segment that the authority was asked for
+        self._last_requested = 0  # The newest segment sent to the authority.
 
     def is_due(self) -> bool:
-        """Is there a segment to ask for?"""
+        """Return whether a segment is waiting for a timestamp."""
         segments = self._coordinator.audit_log.segments
         return segments.newest.number > max(segments.stamped.number, self._last_requested)
 
     async def step(self) -> None:
-        """Raises ThaiyyalError."""
+        """Request timestamps for all waiting segments. Raises `ThaiyyalError`."""
         while self.is_due():
             segment = self._next_segment()
             stamp = await fetch_timestamp(self._url, build_statement(segment).digest())
@@ -44,7 +44,9 @@ class SegmentTimestamper:
             self._last_requested = segment.number
 
     def _next_segment(self) -> AuditSegment:
-        """Where all are too old, the newest: whether the authority answers is of interest all the same."""
+        """Return the next segment to timestamp. If all are too old, use the newest to check that the authority
+        responds.
+        """
         segments = self._coordinator.audit_log.segments
         young = (
             segments.find_by_time(self._coordinator.cluster_clock.now() * 1000 - _AGE_MS_MAX)

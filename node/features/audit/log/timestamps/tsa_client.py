@@ -1,4 +1,4 @@
-"""Asking a time stamp authority (RFC 3161, over HTTP) to say that a digest existed at some time."""
+"""An HTTP client for an RFC 3161 timestamp authority (TSA), which certifies that a digest existed at a given time."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from node.features.audit.log.timestamps.rfc3161 import TimestampInvalid, encode_
 from node.features.audit.log.verification.timestamp_verifier import verify_timestamp
 
 TIMEOUT_S: Final = 20.0
-"""For all of one request. Public authorities take about a second."""
-_RESPONSE_BYTES_MAX: Final = 64 * 1024  # one with a chain of three RSA certificates has 6 kB
+"""The timeout of a whole request. Public authorities take about a second."""
+_RESPONSE_BYTES_MAX: Final = 64 * 1024  # A response with three RSA certificates has 6 kB.
 _HEADERS: Final = {
     "Content-Type": "application/timestamp-query",
     "Accept": "application/timestamp-reply",
@@ -26,16 +26,16 @@ _HEADERS: Final = {
 
 
 class GrantedTimestamp(Struct, frozen=True):
-    """What an authority has granted."""
+    """A timestamp that an authority has issued."""
 
     answer: bytes
-    """As it came: a `TimeStampResp`."""
+    """The raw `TimeStampResp`."""
     at_ms: int
-    """The authority's time, since 1970."""
+    """The authority's time, in Unix milliseconds."""
 
 
 def validate_tsa_url(url: str) -> None:
-    """Can this be an authority's address? Raises ValueError, whose text does not repeat it: it may hold a password."""
+    """Raise `ValueError` for an invalid authority URL. The message omits the URL, which may contain a password."""
     try:
         parsed = URL(url)
         is_good = parsed.scheme in ("http", "https") and bool(parsed.host) and parsed.port != 0
@@ -48,9 +48,10 @@ def validate_tsa_url(url: str) -> None:
 
 
 async def fetch_timestamp(url: str, digest: bytes, *, timeout_s: float = TIMEOUT_S) -> GrantedTimestamp:
-    """One try. `url` has passed `check_address`; `digest` is a SHA-256, and is stamped as it is.
+    """Request a timestamp for a SHA-256 digest, without retrying. The digest is not hashed again.
 
-    Raises Unavailable, whose text has nothing of `url` but scheme, host and port.
+    `url` must have passed `validate_tsa_url`. Raises `Unavailable`, whose message reveals only the scheme, host and
+    port of the URL.
     """
     authority = f"the time stamp authority {URL(url).origin()}"
     nonce = secrets.randbits(63)
@@ -60,11 +61,10 @@ async def fetch_timestamp(url: str, digest: bytes, *, timeout_s: float = TIMEOUT
     except TimeoutError:
         raise Unavailable(f"{authority} did not answer within {timeout_s:g} s") from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise Unavailable(
-            f"{authority} {_describe_error(error)}"
-        ) from None  # the error may repeat the address
+        # The original error may contain the URL.
+        raise Unavailable(f"{authority} {_describe_error(error)}") from None
     try:
-        token = verify_timestamp(body, digest, ())  # an archive would keep a bad one for ever
+        token = verify_timestamp(body, digest, ())  # An invalid timestamp would stay in the archive forever.
         if token.nonce != nonce:
             raise TimestampInvalid("it is the answer to another request (its nonce is not ours)")
     except TimestampInvalid as error:

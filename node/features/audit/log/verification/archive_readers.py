@@ -1,4 +1,4 @@
-"""An archive, for who only reads it: the two kinds of `verify_archive.Files`."""
+"""The `ArchiveReader` implementations for directories and S3 buckets."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from node.features.audit.log.archive_stores import (
 )
 
 _CLUSTER: Final = re.compile("[0-9a-f]{32}")
-_CHUNK_BYTES: Final = 4 * 1024 * 1024  # a full segment takes a dozen requests
+_CHUNK_BYTES: Final = 4 * 1024 * 1024  # A full segment takes about a dozen requests.
 
 
 def open_archive(text: str) -> DirectoryArchiveReader | BucketArchiveReader:
-    """Of what somebody has typed. Raises ValueError."""
+    """Return a reader for a path or URL that a user entered. Raises `ValueError`."""
     address = normalize_archive_location(text) if "://" in text else text
     return (
         BucketArchiveReader(address) if address.startswith("s3://") else DirectoryArchiveReader(Path(address))
@@ -30,12 +30,15 @@ def open_archive(text: str) -> DirectoryArchiveReader | BucketArchiveReader:
 
 @dataclass(frozen=True)
 class DirectoryArchiveReader:
-    """A cluster's folder that lets nobody in is an error, never an empty one. Other folders are not entered."""
+    """Reads an archive in a directory.
+
+    An unreadable cluster folder is an error and is never treated as empty. Unrelated folders are skipped.
+    """
 
     top: Path
 
     def names(self) -> Iterator[str]:
-        """Raises OSError."""
+        """Yield the names of the CA and segment files. Raises `OSError`."""
         for cluster in self.top.iterdir():
             for folder in (cluster / "authorities", cluster / "segments"):
                 if _CLUSTER.fullmatch(cluster.name) and folder.is_dir():
@@ -43,12 +46,12 @@ class DirectoryArchiveReader:
                     yield from (f"{cluster.name}/{folder.name}/{each.name}" for each in files)
 
     def open(self, name: str) -> IO[bytes]:
-        """Raises OSError."""
+        """Open a file for reading. Raises `OSError`."""
         return (self.top / name).open("rb")
 
 
 class BucketArchiveReader:
-    """Each process has connections of its own."""
+    """Reads an archive in an S3 bucket. Each process opens its own connections."""
 
     def __init__(self, address: str) -> None:
         self._address = address
@@ -58,11 +61,11 @@ class BucketArchiveReader:
         return BucketArchiveReader, (self._address,)
 
     def names(self) -> Iterator[str]:
-        """Raises OSError."""
+        """Yield the names of all files. Raises `OSError`."""
         return self._store.names()
 
     def open(self, name: str) -> IO[bytes]:
-        """Reading raises OSError."""
+        """Open a file lazily. Reading from it can raise `OSError`."""
         return io.BufferedReader(_RangeReader(self._store, name), _CHUNK_BYTES)
 
 

@@ -1,8 +1,8 @@
-"""The check of an archive, as `enclosed/FORMAT.md` says.
+"""Verifies an archive as specified in `../enclosed/FORMAT.md`.
 
-Each segment is checked by itself, in any process, since its seal says where its chain begins. What joins them is
-checked here in their order, so the fault that is told is always the first. Memory grows with the number of files,
-not of records.
+A seal states where its segment's chain starts, so segments can be verified independently, in any process. Their
+continuity is then checked in order, so the reported problem is always the first one. Memory use grows with the number
+of files, not of records.
 """
 
 from __future__ import annotations
@@ -34,24 +34,24 @@ _SEGMENT_FILE: Final = re.compile(
 )
 _AUTHORITY_FILE: Final = re.compile(r"([0-9a-f]{32})/authorities/([0-9a-f]{64})\.json")
 _NO_HASH: Final = "0" * 64
-# Up to both of these a check has ended before other processes have started.
+# Within both limits, one process finishes before additional processes would have started.
 _SINGLE_PROCESS_SEGMENTS_MAX: Final = 200
 _SINGLE_PROCESS_RECORDS_MAX: Final = 200_000
 _RANGES_SHOWN_MAX: Final = 10
 
 
 class ArchiveReader(Protocol):
-    """An archive, to read. It is pickled for other processes. Both methods raise OSError."""
+    """Read access to an archive. It must be picklable for child processes. Both methods can raise `OSError`."""
 
     def names(self) -> Iterable[str]:
-        """Of the files, from the archive's top, with `/`. Those that are no part of it may be left out."""
+        """Return the `/`-separated file paths relative to the archive's root. Unrelated files may be omitted."""
 
     def open(self, name: str) -> AbstractContextManager[IO[bytes]]:
-        """One of them."""
+        """Open a file for reading."""
 
 
 class VerifiedClusterFolder(Struct, frozen=True):
-    """What is sound of one cluster. Pairs are first and last."""
+    """The verified content of one cluster's folder. Each pair is an inclusive range."""
 
     cluster: str
     segments: tuple[int, int]
@@ -62,14 +62,14 @@ class VerifiedClusterFolder(Struct, frozen=True):
 
 
 class VerifiedArchive(Struct, frozen=True):
-    """An archive without a fault, and what no check of it could show."""
+    """The summary of a valid archive, including what could not be verified."""
 
     clusters: list[VerifiedClusterFolder]
     unchecked: list[str]
 
 
 class _SegmentFiles(NamedTuple):
-    """The files of one number: the ends of their names, and what is before those."""
+    """The stems and suffixes of the file names that have one segment number."""
 
     number: int
     stems: set[str]
@@ -77,7 +77,10 @@ class _SegmentFiles(NamedTuple):
 
 
 class _SegmentResult(NamedTuple):
-    """A segment with a good seal. `fault` is of its records or its stamp: one of the chain comes before that."""
+    """The result for a segment with a valid seal.
+
+    `fault` is an error in its records or timestamp. It is deferred because a chain error takes precedence.
+    """
 
     segment: SegmentStatement
     chain: str
@@ -95,7 +98,10 @@ def verify_archive(
     processes: int = 1,
     progress: Callable[[int, int], None] = lambda done, total: None,
 ) -> VerifiedArchive:
-    """From segment `start` of each folder. `progress` is told of segments. Raises Fault, and OSError."""
+    """Verify each cluster's folder from segment `start` on.
+
+    `progress` receives segment counts. Raises `AuditVerificationError` or `OSError`.
+    """
     folders, authority_files = _list_files(files)
     if not folders:
         raise AuditVerificationError(
@@ -144,13 +150,13 @@ def _list_files(files: ArchiveReader) -> tuple[dict[str, dict[int, _SegmentFiles
 
 
 def _segments_from(start: int, segments: dict[int, _SegmentFiles]) -> list[_SegmentFiles]:
-    """Those to check. The first that has no seal is the last of them."""
+    """Return the segments to verify, up to and including the first one without a seal."""
     selected = []
     highest = max(segments)
     for number in range(start, max(start, highest) + 1):
         segment = segments.get(number) or _SegmentFiles(number, set(), set())
         if number == highest and number > start and segment.suffixes == {_RECORDS}:
-            break  # it is being written
+            break  # The segment is still being written.
         selected.append(segment)
         if archive_format.SEAL_SUFFIX not in segment.suffixes:
             break
@@ -169,7 +175,7 @@ def _authorities(
 
 
 def _read_bounded(files: ArchiveReader, name: str) -> bytes:
-    """A file; of one that is too big, enough to see that."""
+    """Read a metadata file, stopping one byte past the size limit."""
     with files.open(name) as file:
         return file.read(DOCUMENT_BYTES_MAX + 1)
 
@@ -180,7 +186,7 @@ def _encoded(certificates: Sequence[x509.Certificate]) -> list[bytes]:
 
 @dataclass
 class _SegmentCheck:
-    """All that can be said of one segment of a folder by itself. Certificates are DER, which can be pickled."""
+    """Runs the checks that need only one segment. Certificates are stored as DER so that they can be pickled."""
 
     files: ArchiveReader
     cluster: str
@@ -188,7 +194,7 @@ class _SegmentCheck:
     time_authorities: list[bytes]
 
     def __call__(self, files: _SegmentFiles) -> _SegmentResult:
-        """Raises Fault for what comes before the chain, and OSError."""
+        """Verify a segment. Raises `OSError`, or `AuditVerificationError` for errors that rank before chain errors."""
         signed = self._read_signed_segment(files)
         segment, head = signed.segment, signed.seal.head
         stem = f"{segment.number:010}-{segment.hash[:16]}"
@@ -214,7 +220,7 @@ class _SegmentCheck:
         return _SegmentResult(segment, head.chain, at, None)
 
     def is_worth_parallelizing(self, segments: Sequence[_SegmentFiles]) -> bool:
-        """Are these worth more processes? A guess, by seals that are not checked yet."""
+        """Estimate from the unverified seals whether additional processes would help."""
         if len(segments) == 1 or len(segments) > _SINGLE_PROCESS_SEGMENTS_MAX:
             return len(segments) > 1
         try:
@@ -222,7 +228,7 @@ class _SegmentCheck:
                 self._read_signed_segment(segments[0]).segment.first,
                 self._read_signed_segment(segments[-1]).segment.last,
             )
-        except (AuditVerificationError, OSError):  # told in its turn
+        except (AuditVerificationError, OSError):  # Reported when that segment is verified.
             return False
         return last - first > _SINGLE_PROCESS_RECORDS_MAX
 
@@ -257,14 +263,14 @@ class _SegmentCheck:
 
 @dataclass
 class _Chain:
-    """The segments of one folder that were found sound so far."""
+    """Tracks the segments of one folder that are verified so far, and checks their continuity."""
 
     cluster: str
     start: int
     checked: list[_SegmentResult] = field(default_factory=list)
 
     def add_next(self, number: int, results: Iterator[_SegmentResult]) -> None:
-        """The next result, which is of this segment. Raises Fault."""
+        """Consume the next result, which belongs to segment `number`. Raises `AuditVerificationError`."""
         try:
             checked = next(results)
             self._check_follows(checked.segment)
@@ -296,7 +302,7 @@ class _Chain:
             )
 
     def finish(self, late_hours: float) -> VerifiedClusterFolder:
-        """Nothing follows. Raises Fault."""
+        """Check for late timestamps and return the folder's summary. Raises `AuditVerificationError`."""
         stamped = [(each, each.stamped_at) for each in self.checked if each.stamped_at is not None]
         outside_time, first_late = common.NUMBER_MAX, None
         for each, at in reversed(stamped):
@@ -319,7 +325,7 @@ class _Chain:
         )
 
     def unchecked(self) -> Iterator[str]:
-        """What files cannot show."""
+        """Yield a description of each thing that the files cannot prove."""
         if self.start > 1:
             yield f"the segments before {self.start}, and that this one follows them"
         if missing := self._records(archive_format.CHAIN_MISSING):
@@ -354,7 +360,7 @@ def _merge_ranges(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
 
 
 def _format_ranges(noun: str, ranges: Sequence[tuple[int, int]]) -> str:
-    """`record 7`, `records 1 to 3, 7`."""
+    """Format ranges as `record 7` or `records 1 to 3, 7`."""
     texts = [
         f"{first} to {last}" if first < last else str(first) for first, last in ranges[:_RANGES_SHOWN_MAX]
     ]

@@ -1,6 +1,6 @@
-"""What the checks of an archive and of a proof have in common: seals, the CAs to trust, and stamps.
+"""The checks that archives and proofs share: seals, trusted CAs and timestamps. Does no I/O.
 
-`enclosed/FORMAT.md` has the rules, and the order in which they apply. No I/O.
+`../enclosed/FORMAT.md` specifies the rules and their order.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ NUMBER_MAX: Final = 2**63 - 1
 LATE_HOURS: Final = 24.0
 HASH: Final = re.compile("[0-9a-f]{64}")
 NO_TSA_CA: Final = "who made the time stamps: give the time stamp authority's CA certificate with --tsa-ca"
-_EARLY_MS_MAX: Final = 5 * 60_000  # clocks differ
+_EARLY_MS_MAX: Final = 5 * 60_000  # Allows for clock skew.
 _HOUR_MS: Final = 3_600_000
 _Document = TypeVar("_Document")
 
 
 class AuditVerificationError(Exception):
-    """An archive or a proof is not what a cluster has written. Who knows `cluster` and `segment` sets them."""
+    """An archive or proof differs from what the cluster wrote. Callers that know `cluster` and `segment` set them."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class AuditVerificationError(Exception):
         cluster: str | None = None,
         segment: int | None = None,
     ) -> None:
-        super().__init__(kind, problem)  # with these it goes from process to process
+        super().__init__(kind, problem)  # These arguments let it be pickled between processes.
         self.kind = kind
         self.problem = problem
         self.cluster = cluster
@@ -56,7 +56,10 @@ class AuditVerificationError(Exception):
 
 
 def parse_json(text: str) -> Any:
-    """Raises ValueError. Python's own reader, as in `verify.py`: readers differ in what they make of odd JSON."""
+    """Parse JSON, or raise `ValueError`.
+
+    This uses the standard library, like `../enclosed/verify.py`, because parsers disagree about unusual JSON.
+    """
     try:
         return json.loads(text, parse_constant=_no_constant)
     except json.JSONDecodeError as error:
@@ -70,14 +73,14 @@ def _no_constant(name: str) -> NoReturn:
 
 
 def parse_document(content: bytes) -> Any:
-    """The JSON of a file of an archive. Raises ValueError."""
+    """Parse a JSON metadata file of an archive. Raises `ValueError`."""
     if len(content) > DOCUMENT_BYTES_MAX:
         raise ValueError("it has more than 1 MiB")
     return parse_json(content.decode())
 
 
 def convert_json(value: Any, kind: type[_Document]) -> _Document:
-    """JSON as one of our types. Raises ValueError."""
+    """Convert parsed JSON to the given type. Raises `ValueError`."""
     try:
         return msgspec.convert(value, kind)
     except msgspec.ValidationError as error:
@@ -85,7 +88,7 @@ def convert_json(value: Any, kind: type[_Document]) -> _Document:
 
 
 def from_base64(text: str) -> bytes:
-    """Raises ValueError for all but the one way to write them."""
+    """Decode base64. Raises `ValueError` unless the encoding is canonical."""
     content = base64.b64decode(text)
     if base64.b64encode(content).decode() != text:
         raise ValueError("it is not base64")
@@ -93,7 +96,7 @@ def from_base64(text: str) -> bytes:
 
 
 def parse_signed_segment(value: Any) -> SignedSegment:
-    """Of JSON with `segment` and `seal`, if the one is of the other. Raises ValueError."""
+    """Parse an object with `segment` and `seal`, and check that the two match. Raises `ValueError`."""
     signed = convert_json(value, SignedSegment)
     segment, head = signed.segment, signed.seal.head
     if segment.format != archive_format.SEGMENT_FORMAT:
@@ -112,7 +115,7 @@ def parse_signed_segment(value: Any) -> SignedSegment:
 
 
 def _check_field_formats(seal: SignedHead, numbers: Iterable[int] = (), hashes: Iterable[str] = ()) -> None:
-    msgspec.json.encode(seal)  # half a surrogate pair is no text
+    msgspec.json.encode(seal)  # Rejects lone surrogates.
     head = seal.head
     if head.format != FORMAT:
         raise ValueError(f"its head has the format {head.format[:40]!r}, which this version does not know")
@@ -123,7 +126,7 @@ def _check_field_formats(seal: SignedHead, numbers: Iterable[int] = (), hashes: 
 
 
 def check_signed(seal: SignedHead, trusted: Sequence[x509.Certificate]) -> None:
-    """Raises Fault."""
+    """Raise `AuditVerificationError` unless the seal's signature is valid under a trusted CA."""
     if not trusted:
         raise AuditVerificationError(
             "signature", "no CA is known by which to check its seal: give the cluster's with --ca"
@@ -140,17 +143,18 @@ def check_signed(seal: SignedHead, trusted: Sequence[x509.Certificate]) -> None:
 
 
 def fingerprint_of(certificate: x509.Certificate) -> str:
-    """As in the name of its file."""
+    """Return the certificate's SHA-256 fingerprint, as used in its file name."""
     return certificate.fingerprint(SHA256()).hex()
 
 
 def parse_authority(value: Any) -> tuple[x509.Certificate, SignedHead | None] | None:
-    """A CA and the word for it; None for JSON that is no such thing, which is no fault."""
+    """Return a CA certificate and its endorsement. Invalid input gives None and does not fail the verification."""
     try:
         authority = convert_json(value, ArchivedAuthority)
         certificate = read_certificate(authority.certificate.encode())
         if authority.vouched is None:
-            certificate.verify_directly_issued_by(certificate)  # nothing else shows it to be undamaged
+            # Only the self-signature shows that it is intact.
+            certificate.verify_directly_issued_by(certificate)
         else:
             _check_field_formats(authority.vouched)
         return certificate, authority.vouched
@@ -163,7 +167,10 @@ def resolve_trusted_authorities(
     given: Sequence[x509.Certificate],
     found: Sequence[tuple[x509.Certificate, SignedHead | None]],
 ) -> list[x509.Certificate]:
-    """The given CAs, or else those found that nobody vouches for; and all for which these vouch, step by step."""
+    """Return the trust roots and every CA that they endorse, directly or transitively.
+
+    The roots are the `given` CAs or, if there are none, the CAs in `found` that have no endorsement.
+    """
     trusted = list(given) or [certificate for certificate, vouched in found if vouched is None]
     waiting = {
         index: (certificate, vouched)
@@ -172,7 +179,7 @@ def resolve_trusted_authorities(
         and (vouched.head.cluster, vouched.head.chain, vouched.head.number, vouched.head.hash)
         == (cluster, archive_format.CHAIN_AUTHORITY, 0, fingerprint_of(certificate))
     }
-    for voucher in trusted:  # grows meanwhile
+    for voucher in trusted:  # The list grows during the loop.
         for index, (certificate, vouched) in list(waiting.items()):
             try:
                 check_signed(vouched, [voucher])
@@ -184,7 +191,7 @@ def resolve_trusted_authorities(
 
 
 def describe_assumed_trust(cluster: str, found: Sequence[tuple[x509.Certificate, SignedHead | None]]) -> str:
-    """What to say where no CA was given."""
+    """Return the notice to show when the user supplied no CA."""
     names = ", ".join(fingerprint_of(certificate) for certificate, vouched in found if vouched is None)
     return f"who signed for cluster {cluster}: give its CA certificate with --ca. Taken on trust: SHA-256 {names}"
 
@@ -192,7 +199,10 @@ def describe_assumed_trust(cluster: str, found: Sequence[tuple[x509.Certificate,
 def verify_segment_timestamp(
     stamp: bytes, segment: SegmentStatement, authorities: Sequence[x509.Certificate]
 ) -> int:
-    """The time of a segment's stamp, cut to whole seconds. Raises Fault."""
+    """Verify a segment's timestamp and return its time in milliseconds, truncated to whole seconds.
+
+    Raises `AuditVerificationError`.
+    """
     try:
         token = verify_timestamp(stamp, segment.digest(), authorities, check_issuer=not authorities)
         at = token.at_ms // 1000 * 1000
@@ -208,7 +218,7 @@ def verify_segment_timestamp(
 
 
 def late_timestamp_error(until: int, outside_time: int, late_hours: float) -> AuditVerificationError | None:
-    """Of a segment that ends at `until`."""
+    """Return an error if a segment that ends at `until` was timestamped too late, otherwise None."""
     if outside_time - until <= late_hours * _HOUR_MS:
         return None
     return AuditVerificationError(
@@ -220,7 +230,7 @@ def late_timestamp_error(until: int, outside_time: int, late_hours: float) -> Au
 
 
 def format_time(at: int) -> str:
-    """`2026-03-31 23:00:04 UTC` of milliseconds."""
+    """Format Unix milliseconds as `2026-03-31 23:00:04 UTC`."""
     try:
         return f"{datetime.fromtimestamp(at // 1000, UTC):%F %T} UTC"
     except (ValueError, OverflowError, OSError):

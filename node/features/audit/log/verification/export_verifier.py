@@ -1,13 +1,13 @@
-"""The offline check of an export, and the lines that an export is made of.
+"""The line format of audit exports, and their offline verification.
 
-    {"seal":{"head":{…,"number":811,"hash":"…"},"signature":"…","certificate":"…"}}     where it begins
+    {"seal":{"head":{…,"number":811,"hash":"…"},"signature":"…","certificate":"…"}}     start
     {"hash":"…","record":{"number":812,"at":…,"tenant":"default","who":"…",…}}
-    {"hash":"…","withheld":"…"}                                                         of another tenant
-    {"seal":{"head":{…,"number":813,…},…}}                                              where it ends
+    {"hash":"…","withheld":"…"}                                                         another tenant
+    {"seal":{"head":{…,"number":813,…},…}}                                              end
 
-One JSON value a line. `hash` is that of the chain up to this record (node/coordinator/state/audit_chain.py), `withheld`
-the inner hash of a record that the reader may not see. Seals may also stand between records. Nothing here knows a
-cluster: lines in, findings out.
+Each line is one JSON value. `hash` is the chain hash up to that record (`node/coordinator/state/audit/audit_chain.py`).
+`withheld` is the digest of a record that the reader may not see. Seals may also appear between records. Verification
+needs no access to a cluster.
 """
 
 from __future__ import annotations
@@ -29,12 +29,14 @@ from node.identity.chain_signatures import (
 )
 
 LINE_BYTES_MAX: Final = 1024 * 1024
-"""A record has some hundred bytes, an event of an execution may have an error text."""
+"""The size limit of a line. A record has a few hundred bytes, but an execution event may include an error message."""
 
 
 class ChainBroken(Exception):
-    """The export is not what a cluster has written. `line` counts from 1; `number`: of the first record that is wrong
-    or missing, None when it is not a record."""
+    """The export differs from what the cluster wrote.
+
+    `line` counts from 1. `number` is the first wrong or missing record, or None if the problem is not in a record.
+    """
 
     def __init__(self, message: str, *, line: int, number: int | None = None) -> None:
         super().__init__(message)
@@ -44,7 +46,7 @@ class ChainBroken(Exception):
 
 
 class VerifiedExport(Struct, frozen=True):
-    """What an export without a fault holds: the records `first` to `last`; none when `last` < `first`."""
+    """The summary of a valid export. It holds the records `first` to `last`, or none if `last` < `first`."""
 
     chain: str
     cluster: str
@@ -52,7 +54,7 @@ class VerifiedExport(Struct, frozen=True):
     last: int
     withheld: int
     sealed_at: int
-    """When the last seal was made, in milliseconds since 1970: what came later is not in it."""
+    """The time of the last seal, in Unix milliseconds. Later records are not in the export."""
     sealed_by: str
     signatures_checked: bool
 
@@ -74,29 +76,29 @@ _encode: Final = msgspec.json.Encoder().encode
 
 
 def record_line(text: bytes, hash: bytes) -> bytes:
-    """A record of an export, from its canonical text."""
+    """Return the export line for a record's canonical text."""
     return b'{"hash":"%b","record":%b}\n' % (hash.hex().encode(), text)
 
 
 def withheld_line(record_digest: bytes, hash: bytes) -> bytes:
-    """A record that the reader may not see."""
+    """Return the export line for a record that the reader may not see."""
     return b'{"hash":"%b","withheld":"%b"}\n' % (hash.hex().encode(), record_digest.hex().encode())
 
 
 def seal_line(seal: SignedHead) -> bytes:
-    """A signed head."""
+    """Return the export line for a signed chain head."""
     return b'{"seal":%b}\n' % _encode(seal)
 
 
 def read_authorities(pem: bytes) -> list[x509.Certificate]:
-    """The CA certificates of a file. Raises ValueError when there is none."""
+    """Parse the CA certificates in a PEM file. Raises `ValueError` if there are none."""
     return x509.load_pem_x509_certificates(pem)
 
 
 def verify(lines: Iterable[bytes], authorities: Sequence[x509.Certificate] | None) -> VerifiedExport:
-    """Read an export to its end. `authorities` None: only the chain is checked, not who signed it.
+    """Verify a whole export. If `authorities` is None, check the chain but not the signatures.
 
-    Raises ChainBroken at the first thing that is wrong. Memory is bounded by one line.
+    Raises `ChainBroken` at the first problem. Only one line is in memory at a time.
     """
     check = _ExportVerifier(authorities)
     line = 0
@@ -106,18 +108,18 @@ def verify(lines: Iterable[bytes], authorities: Sequence[x509.Certificate] | Non
 
 
 class _ExportVerifier:
-    """The place in the chain while an export is read."""
+    """Tracks the position in the chain while an export is read."""
 
     def __init__(self, authorities: Sequence[x509.Certificate] | None) -> None:
         self._authorities = authorities
         self._first_head: HashChainHead | None = None
-        self._head: HashChainHead | None = None  # of the last seal
+        self._head: HashChainHead | None = None  # From the latest seal.
         self._number = 0
         self._hash = START
         self._withheld = 0
 
     def feed(self, line_number: int, text: bytes) -> None:
-        """The next line."""
+        """Verify the next line."""
         if len(text) > LINE_BYTES_MAX:
             raise ChainBroken(f"line {line_number} has more than {LINE_BYTES_MAX} bytes", line=line_number)
         try:
@@ -218,7 +220,7 @@ class _ExportVerifier:
         self._head = head
 
     def finish(self, line: int) -> VerifiedExport:
-        """Nothing follows."""
+        """Check that the export ended with a seal, and return its summary."""
         if self._first_head is None or self._head is None:
             raise ChainBroken("the export is empty", line=0)
         if self._head.number != self._number or line < 2:
@@ -240,7 +242,7 @@ class _ExportVerifier:
 
 
 def _decode_hash(text: str) -> bytes:
-    """What a hash in hex stands for; b"" for anything else, which fits nothing."""
+    """Decode a hex hash. Invalid input gives b"", which matches no hash."""
     try:
         found = bytes.fromhex(text)
     except ValueError:

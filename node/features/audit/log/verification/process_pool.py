@@ -1,4 +1,4 @@
-"""`map` in several processes, for work that holds the interpreter's lock. They never outlive who asked."""
+"""A multi-process `map` for work that holds the GIL. The child processes never outlive the caller."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ from typing import Any, Final, TypeVar
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")
 _PENDING_PER_PROCESS: Final = 8
-"""Items for each process that are begun before their turn: small ones go on beside a big one."""
-_work: Callable[[Any], Any]  # of a process that was started here
+"""The number of items submitted in advance per process, so that a large item does not stall small ones."""
+_work: Callable[[Any], Any]  # Set only in child processes.
 
 
 def parallel_map(
     work: Callable[[_Item], _Result], items: Sequence[_Item], processes: int
 ) -> Generator[_Result, None, None]:
-    """The results in order; what `work` raises is raised in its turn. Closing it ends the processes at once.
+    """Yield the results in order. An exception from `work` is raised at the position of its item.
 
-    Raises OSError if one of them dies.
+    Closing the generator ends the processes immediately. Raises `OSError` if a process dies.
     """
     if processes <= 1:
         yield from map(work, items)
         return
-    context = multiprocessing.get_context("spawn")  # a fork would have the caller's locks and connections
+    context = multiprocessing.get_context("spawn")  # A fork would inherit the caller's locks and connections.
     child_end, parent_end = context.Pipe(duplex=False)
     pool = ProcessPoolExecutor(min(processes, len(items)), context, _init_process, (work, child_end))
     pending: deque[Future[_Result]] = deque()

@@ -1,4 +1,4 @@
-"""The check of a proof that one record is in the log, as `enclosed/FORMAT.md` says. No I/O."""
+"""Verifies a record's inclusion proof as specified in `../enclosed/FORMAT.md`. Does no I/O."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _UTF16_BOMS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 class VerifiedProof(Struct, frozen=True):
-    """What a sound proof shows. `segment` is 0 for a record whose segment was still open."""
+    """The facts that a valid proof establishes. `segment` is 0 if the record's segment was still open."""
 
     cluster: str
     segment: int
@@ -31,7 +31,10 @@ class VerifiedProof(Struct, frozen=True):
 
 
 class _ProofFields(Struct, frozen=True):
-    """Of `papers.Proof` what is not in a seal's file. A bad stamp or authority is no fault of its form."""
+    """The fields of `InclusionProof` that are not in `SignedSegment`.
+
+    They are loosely typed, because an invalid timestamp or CA does not count as a format error.
+    """
 
     format: str
     record: str
@@ -41,7 +44,7 @@ class _ProofFields(Struct, frozen=True):
 
 
 def detect_encoding(content: bytes) -> str:
-    """PowerShell writes what is redirected as UTF-16, and Windows' editors may put a mark before UTF-8."""
+    """Return the file's encoding. PowerShell redirects output as UTF-16, and Windows editors may add a UTF-8 BOM."""
     return "utf-16" if content.startswith(_UTF16_BOMS) else "utf-8-sig"
 
 
@@ -52,7 +55,7 @@ def verify_proof(
     time_authorities: Sequence[x509.Certificate] = (),
     late_hours: float = common.LATE_HOURS,
 ) -> VerifiedProof:
-    """Of a file's content. Raises Fault."""
+    """Verify the content of a proof file. Raises `AuditVerificationError`."""
     proof, signed = _read(content)
     segment, cluster = signed.segment, signed.seal.head.cluster
     found = [each for each in map(common.parse_authority, proof.authorities) if each is not None]
@@ -94,7 +97,7 @@ def _read(content: bytes) -> tuple[_ProofFields, SignedSegment]:
         proof = common.convert_json(value, _ProofFields)
         if proof.format != archive_format.PROOF_FORMAT:
             raise ValueError(f"it has the format {proof.format[:40]!r}, which this version does not know")
-        f"{proof.record}{proof.stamp}".encode()  # half a surrogate pair is no text
+        f"{proof.record}{proof.stamp}".encode()  # Rejects lone surrogates.
         if not all(map(common.HASH.fullmatch, proof.path)):
             raise ValueError("a hash of its path is not 64 lower-case hexadecimal digits")
         signed = common.parse_signed_segment(value)

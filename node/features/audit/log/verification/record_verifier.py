@@ -1,6 +1,6 @@
-"""Do the records of a segment give what its seal says? Nearly all the time of a check is spent here.
+"""Verifies a segment's records against its seal. This accounts for nearly all verification time.
 
-Memory is bounded by a block of text and one line, whatever the file unpacks to.
+Memory use is limited to one block of text and one line, whatever the decompressed size.
 """
 
 from __future__ import annotations
@@ -16,17 +16,18 @@ from node.features.audit.log.archive_format import SegmentStatement
 from node.features.audit.log.verification.common_checks import NUMBER_MAX, AuditVerificationError
 
 TEXT_BYTES_MAX: Final = 1024 * 1024
-_BLOCK_BYTES: Final = 256 * 1024  # below TEXT_BYTES_MAX, so only the first line of a block can be too long
+# Less than `TEXT_BYTES_MAX`, so only the first line of a block can be too long.
+_BLOCK_BYTES: Final = 256 * 1024
 _READ_BYTES: Final = 64 * 1024
-_LEAVES: Final = 1024  # of each small tree, of which only the root is kept
+_LEAVES: Final = 1024  # Leaves per Merkle subtree. Only its root is retained.
 _GZIP: Final = 16 + zlib.MAX_WBITS
 _RECORD_PREFIX: Final = re.compile(rb'\{"number":(0|[1-9][0-9]{0,18}),"at":(0|[1-9][0-9]{0,18}),')
 _NUMBERS: Final = re.compile(rb'\n\{"number":([1-9][0-9]{0,17}),"at":[1-9][0-9]{0,17},')
-"""Of the lines that need no closer look."""
+"""The fast path: matches the lines whose prefix needs no further validation."""
 
 
 def parse_number_and_time(text: bytes) -> tuple[int, int] | None:
-    """Of a record; None for a text that does not begin as one."""
+    """Return a record's number and time, or None if the text does not start like a record."""
     found = _RECORD_PREFIX.match(text)
     if found is None or max(map(int, found.groups())) > NUMBER_MAX:
         return None
@@ -34,7 +35,7 @@ def parse_number_and_time(text: bytes) -> tuple[int, int] | None:
 
 
 def check_records(file: IO[bytes], segment: SegmentStatement) -> None:
-    """Reads a `.jsonl.gz`. Raises Fault, and what reading raises."""
+    """Verify a `.jsonl.gz` file. Raises `AuditVerificationError`, and propagates read errors."""
     number, chain = segment.first, bytes.fromhex(segment.previous)
     first = last = b""
     leaves: list[bytes] = []
@@ -48,9 +49,8 @@ def check_records(file: IO[bytes], segment: SegmentStatement) -> None:
         if number - 1 > segment.last:
             raise AuditVerificationError("records", f"records were added behind {segment.last}, its last")
         for text in texts:
-            chain = sha256(
-                chain + sha256(text).digest()
-            ).digest()  # `link`, without two calls for each record
+            # Inlines `link`, to save two calls per record.
+            chain = sha256(chain + sha256(text).digest()).digest()
         leaves += leaves_of(texts)
         while len(leaves) >= _LEAVES:
             roots.append(root_of(leaves[:_LEAVES]))
@@ -87,7 +87,7 @@ def _check_numbers(texts: Sequence[bytes], first: int) -> None:
 
 
 def _blocks(file: IO[bytes]) -> Iterator[bytes]:
-    """Whole lines, without the line feed of the last."""
+    """Yield blocks of complete lines, without the final line feed."""
     partial_line = b""
     for part in _decompress(file):
         if len(partial_line) + len(part.partition(b"\n")[0]) > TEXT_BYTES_MAX:
@@ -100,7 +100,7 @@ def _blocks(file: IO[bytes]) -> Iterator[bytes]:
 
 
 def _decompress(file: IO[bytes]) -> Iterator[bytes]:
-    """Not by `gzip`, which passes over zeros behind a member."""
+    """Yield decompressed data. The `gzip` module is not used because it ignores zero bytes after a member."""
     member = None
     while packed := file.read(_READ_BYTES):
         while packed:

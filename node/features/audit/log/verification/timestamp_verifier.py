@@ -1,7 +1,7 @@
-"""Is a time stamp signed by an authority? RFC 3161 with RFC 5816, on CMS (RFC 5652, section 5).
+"""Verifies the signature of a timestamp (RFC 3161 with RFC 5816, based on CMS: RFC 5652, section 5).
 
-The rules are in `enclosed/FORMAT.md`, which also lists where they differ from `openssl ts -verify`. Revocation of
-certificates is not checked.
+`../enclosed/FORMAT.md` specifies the rules and lists where they differ from `openssl ts -verify`. Certificate
+revocation is not checked.
 """
 
 from __future__ import annotations
@@ -65,16 +65,16 @@ _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 def verify_timestamp(
     response: bytes, digest: bytes, authorities: Sequence[x509.Certificate], *, check_issuer: bool = False
 ) -> TimestampToken:
-    """What a `TimeStampResp` for this digest says. Without `authorities` anybody may have made it.
+    """Verify a `TimeStampResp` for `digest` and return its token. If `authorities` is empty, any signer is accepted.
 
-    `check_issuer` also checks the carried certificate of the signer's issuer. A node does not, so that it continues to
-    accept the stamps that earlier releases stored. Raises StampInvalid.
+    `check_issuer` also checks the embedded certificate of the signer's issuer. Nodes leave it off, so that they still
+    accept the timestamps that earlier releases stored. Raises `TimestampInvalid`.
     """
     token = parse_timestamp(response)
     if token.digest != digest:
         raise TimestampInvalid("it is of another digest")
     try:
-        with warnings.catch_warnings(action="ignore"):  # of what is odd in the certificates of others
+        with warnings.catch_warnings(action="ignore"):  # Third-party certificates can trigger warnings.
             _check_signed(token, authorities, check_issuer)
     except _PARSE_ERRORS as error:
         raise TimestampInvalid("its signature or a certificate in it cannot be read") from error
@@ -94,7 +94,7 @@ def _check_signed(token: TimestampToken, authorities: Sequence[x509.Certificate]
     (signer_info,) = signers.children(der.SET)
     version, signer_id, algorithm, attributes, signed_by, signature, *unsigned = signer_info.children()
     version.integer()
-    _algorithm_oid(signed_by)  # not signed, so the key says how it signs
+    _algorithm_oid(signed_by)  # This field is unsigned, so the key type decides the algorithm.
     if [each.tag for each in unsigned] not in ([], [der.FIELD + 1]):
         raise ValueError("something follows the signature")
     if _algorithm_oid(algorithm) not in [_algorithm_oid(each) for each in algorithms.children(der.SET)]:
@@ -167,7 +167,9 @@ def _check_signature(
 
 
 def _check_signing_certificate(signer: x509.Certificate, attributes: dict[bytes, der.DerValue]) -> None:
-    """What is signed names the certificate, so that no other one for the same key can take its place."""
+    """Check that the signed attributes identify the certificate, so that another with the same key cannot
+    replace it.
+    """
     kinds = [kind for kind in (_SIGNING_CERTIFICATE_2, _SIGNING_CERTIFICATE) if kind in attributes]
     if not kinds:
         raise TimestampInvalid("its signature does not name a certificate")
@@ -253,9 +255,8 @@ def _critical_oids(certificate: x509.Certificate) -> set[bytes]:
 
 
 def _is_valid(certificate: x509.Certificate, at: datetime) -> bool:
-    return (
-        certificate.not_valid_before_utc <= at < certificate.not_valid_after_utc
-    )  # the end as OpenSSL has it
+    # The end is exclusive, as in OpenSSL.
+    return certificate.not_valid_before_utc <= at < certificate.not_valid_after_utc
 
 
 def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
@@ -267,7 +268,9 @@ def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool
 
 
 def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate, below: int) -> bool:
-    """And was allowed to, with so many CAs between it and the signer."""
+    """Return whether `issuer` signed the certificate and was allowed to, with `below` CAs between it and
+    the signer.
+    """
     if not _has_signed(issuer, certificate):
         return False
     limits, usage = _extension(issuer, x509.BasicConstraints), _extension(issuer, x509.KeyUsage)

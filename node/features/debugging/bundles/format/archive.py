@@ -1,4 +1,4 @@
-"""The ZIP around the files of a bundle. It is read in memory and nothing is written; no header is believed."""
+"""The ZIP container of a debug bundle. It is read in memory, nothing is extracted, and no header is trusted."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ _DESKTOP_METADATA: Final = re.compile(
 )
 _DIRECTORY_BYTES_MAX: Final = limits.files_max * 200
 _PIECE_BYTES: Final = 1024 * 1024
-_FAST_BYTES: Final = 16 * 1024  # below this, compressing better saves less than it takes
+_FAST_BYTES: Final = 16 * 1024  # below this size, stronger compression is not worth the time
 _ENCRYPTED: Final = 0x41
-_FILE_HEADER: Final = struct.Struct("<5H3I2H")  # of a file: before it, and again in the directory
+_FILE_HEADER: Final = struct.Struct("<5H3I2H")  # written before each file, and again in the directory
 _END: Final = struct.Struct("<4s4H2IH")
 _IN_1980: Final = 0x21
 _BY_UNIX: Final = struct.pack("<2B", 20, 3)
@@ -44,8 +44,11 @@ _RESEND_HINT: Final = "have it sent or exported again"
 
 
 def build_zip(files: Mapping[str, bytes], *, to: bytes = b"") -> bytes:
-    """`to`: a ZIP of this function that they are added to. Unzipped, they are for their owner only. `zipfile` takes
-    twice as long for a small one. Raises TooLarge."""
+    """Return a ZIP of the files, with owner-only permissions. Raises `TooLarge`.
+
+    `to` is an earlier result of this function to append to. `zipfile` is not used for writing, because it takes twice
+    as long for small archives.
+    """
     sizes = [*map(len, files.values())]
     at, body, directory = 0, [], []
     if to:
@@ -88,7 +91,9 @@ def _deflated(content: bytes) -> bytes:
 
 
 class BundleArchive:
-    """The files of a ZIP, by their names below the folder that has `versions.json`. All raise BundleInvalid."""
+    """The files of a ZIP, named relative to the folder that contains `versions.json`. Methods raise
+    `BundleInvalid`.
+    """
 
     def __init__(self, data: bytes) -> None:
         self._left = limits.unpacked_bytes_max
@@ -100,17 +105,17 @@ class BundleArchive:
 
     @property
     def names(self) -> list[str]:
-        """But for folders, and what a desktop has added."""
+        """The file names, excluding folders and desktop metadata such as `.DS_Store`."""
         return list(self._members)
 
     def check_names(self) -> None:
-        """All are those of a bundle."""
+        """Check that every file has a name that bundles use."""
         for name in self._members:
             if not _KNOWN_FILE.fullmatch(name):
                 raise BundleInvalid(f"it has a file {quoted(name)}, which no bundle has: take that out")
 
     def read(self, name: str) -> bytes:
-        """One file."""
+        """Return the content of one file."""
         member = self._members.get(name)
         if member is None:
             raise BundleInvalid(f"it lacks the file {quoted(name)}")
@@ -134,14 +139,14 @@ class BundleArchive:
         return content.getvalue()
 
     def count(self, size: int) -> None:
-        """So many more bytes come of it."""
+        """Count `size` more bytes against the limit on the unpacked size."""
         self._left -= size
         if self._left < 0:
             raise _too_big()
 
 
 class _BoundedReader(io.BytesIO):
-    """`zipfile` reads the list of files in one piece, and makes an object of each before anybody can count them."""
+    """Limits the size of one read, because `zipfile` loads its whole directory before the files can be counted."""
 
     def read(self, size: int | None = -1, /) -> bytes:
         if size is not None and size > _DIRECTORY_BYTES_MAX:

@@ -1,5 +1,7 @@
-"""An execution and its children become a bundle: opened as their caller may see them, and with stand-ins for what was
-not named. It is done in the leader's process for jobs."""
+"""Builds a debug bundle from an execution and its children, in one of the leader's job processes.
+
+Values are decrypted as far as the caller may see them. Those not selected by name become placeholders.
+"""
 
 from __future__ import annotations
 
@@ -29,13 +31,13 @@ from node.values.encrypted_format import ENCRYPTED_MARKER, ENCRYPTED_TEXT_MARKER
 from node.values.references import REFERENCE_MARKER
 
 executions_max: Final = 200
-"""In one bundle. The children beyond, the deepest first, are left out, and it says so."""
+"""The most executions in one bundle. Further children are omitted, deepest first, and listed as such."""
 left_out_max: Final = 1000
-"""Children that it names as left out."""
+"""The most omitted children that a bundle lists."""
 sources_bytes_max: Final = 64 * 1024 * 1024
-"""Of records and recordings as they are stored. Children beyond are left out."""
+"""The total stored size of records and recordings. Further children are omitted."""
 opened_bytes_max: Final = 256 * 1024 * 1024
-"""Of the big and the sealed values of one execution, each as often as it stands there."""
+"""The total size of one execution's large and encrypted values, counting each occurrence."""
 
 _CHILD: Final = "child "
 _CHILD_BYTES: Final = b"child"
@@ -43,29 +45,31 @@ _UNLIMITED: Final = 2**53
 
 
 class BundleDataSource(Protocol):
-    """As one caller may see it. Calls raise errors of node/errors.py."""
+    """The cluster's data as one caller may see it. Methods raise errors from node/errors.py."""
 
     masked: set[str]
 
     def source(self, id: str) -> RecordingSource:
-        """As it is stored. Raises NotFound, Forbidden."""
+        """Return an execution's source in its stored form. Raises `NotFound` or `Forbidden`."""
 
     def language(self, pins: Iterable[str]) -> LanguageEnvironment:
-        """With those of these packages that are there."""
+        """Return the language environment, including those of the pinned packages that are installed."""
 
     def decrypt_encoded(self, encoded: bytes) -> bytes:
-        """A value with its payloads, and with masks for what is not for the caller."""
+        """Return an encoded value decrypted, with its payloads inlined and forbidden data masked."""
 
     def decrypt_text(self, text: str) -> str:
-        """The same of a text."""
+        """Return a string decrypted, with forbidden data masked."""
 
 
 def build_bundle(
     cluster: BundleDataSource, id: str, values: Sequence[str], *, version: str, now: float, key: bytes
 ) -> DebugBundle:
-    """`values`: as `names_in` gives them. `key`: of stand-ins, and for no other use.
+    """Build the bundle of an execution.
 
-    Raises NotFound, Forbidden, NotRecorded, RequestInvalid, TooLarge."""
+    `values` comes from `parse_selectors`. `key` generates the placeholders, and must not be used for anything else.
+    Raises `NotFound`, `Forbidden`, `NotRecorded`, `RequestInvalid` or `TooLarge`.
+    """
     tree = _ExecutionTree(cluster, id)
     sources, language = tree.sources, cluster.language(sorted(tree.pins))
     if ALL_VALUES not in values:
@@ -92,7 +96,10 @@ def redact_sources(
     key: bytes,
     public: Iterable[str] = (),
 ) -> dict[str, RecordingSource]:
-    """Of sources that are opened. `values` are real, in the execution `id` alone. `public`: texts that stay."""
+    """Replace the values of decrypted sources with placeholders.
+
+    `values` stay real, but only in the execution `id`. Strings in `public` are never replaced.
+    """
     vocabulary, paths = PublicVocabulary(), [parse_selector(name) for name in values]
     durations = {each: DurationRedactor(source, vocabulary) for each, source in sources.items()}
     vocabulary.names.update([part for path in paths for part in path if isinstance(part, str)])
@@ -104,13 +111,13 @@ def redact_sources(
 
 
 class _ExecutionTree:
-    """An execution and those below it, opened; the nearest first."""
+    """Loads and decrypts an execution and its descendants, breadth-first."""
 
     def __init__(self, cluster: BundleDataSource, id: str) -> None:
         self.sources: dict[str, RecordingSource] = {}
         self.left_out: dict[str, str] = {}
         self.ids = {id}
-        """Of all that are named in them."""
+        """The IDs of all executions that the sources refer to."""
         self.pins: set[str] = set()
         self._cluster = cluster
         self._size = 0
@@ -132,7 +139,7 @@ class _ExecutionTree:
                 self.left_out[child] = why
 
     def _add(self, id: str) -> list[str]:
-        """Returns its children."""
+        """Add an execution and return the IDs of its new children."""
         source = self._cluster.source(id)
         record = decode_execution(source.record)
         if not any(part.first == 0 for part in source.parts):
@@ -155,7 +162,9 @@ def _may_be_opaque(stored: bytes) -> bool:
 
 
 def _children_of(source: RecordingSource, record: Execution, stored: list[bytes]) -> list[str]:
-    """Rounds that are summed up have no entries; what is not recorded has no moves."""
+    """Return the child IDs in both the journal, which omits summarized rounds, and the recording, which may
+    be partial.
+    """
     if not any(_CHILD_BYTES in each for each in stored):
         return []
     found = [
@@ -177,7 +186,7 @@ def _awaited_children(x: Execution) -> list[str]:
 
 
 class _Decryptor(RecordingVisitor):
-    """Of one execution."""
+    """Decrypts the values of one execution and inlines its payloads."""
 
     def __init__(self, cluster: BundleDataSource, record: Execution) -> None:
         self._cluster = cluster
@@ -187,7 +196,7 @@ class _Decryptor(RecordingVisitor):
         self._size = 0
 
     def decrypt(self, source: RecordingSource) -> RecordingSource:
-        """Only of an error does the run rule make other words, now that it can read it."""
+        """Decrypt a source. The history is rebuilt only if it has errors, whose text depends on readable values."""
         source = self.source(source)
         return rebuild_history(source) if self._errors else source
 
@@ -208,7 +217,7 @@ class _Decryptor(RecordingVisitor):
         return self._cluster.decrypt_text(text)
 
     def struct(self, struct: Any) -> Any:
-        """What has fitted as the name of a big value has to fit as that value."""
+        """Lift size limits, so that a payload whose reference fitted also fits when it is inlined."""
         if not isinstance(struct, RecordedRules) or not self._has_payloads:
             return struct
         if "output_too_large" not in self._errors:
@@ -219,7 +228,7 @@ class _Decryptor(RecordingVisitor):
 def _strip_environment(
     language: LanguageEnvironment, sources: Iterable[RecordingSource]
 ) -> LanguageEnvironment:
-    """Without the hosts that the node may call, and without Python steps that none of these has."""
+    """Remove the node's allowed domains, and the Python steps that none of the sources uses."""
     used = {kind for source in sources for kind in decode_control(source.control).step_types}
     own = {name: each for name, each in language.own.items() if name in used}
     return replace(language, settings=language.settings | {"allowed_domains": ()}, own=own)

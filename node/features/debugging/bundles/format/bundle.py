@@ -1,4 +1,4 @@
-"""What a bundle is in memory. Nothing in it is sealed or lies elsewhere: values are as `workflow.codec` has them."""
+"""The in-memory form of a debug bundle. Values are inline, unencrypted, and encoded by `node.language.codec`."""
 
 from __future__ import annotations
 
@@ -13,27 +13,27 @@ ALL_VALUES: Final = "*"
 
 
 class DebugBundle(Struct, frozen=True, kw_only=True):
-    """It belongs to one execution."""
+    """One exported execution, with its descendants."""
 
     id: str
     sources: dict[str, RecordingSource]
-    """By id: the execution, and those below it that could be read."""
+    """The execution and its readable descendants, by ID."""
     language: LanguageEnvironment
     version: str
-    """Of the node that has made it."""
+    """The version of the node that created the bundle."""
     made_at: float
     values: tuple[str, ...] = (ALL_VALUES,)
-    """Which are real, as they were asked for: `node.price`, `inputs.total`. All others are stand-ins."""
+    """The names of the real values, as requested: `node.price`, `inputs.total`. All others are placeholders."""
     masked: tuple[str, ...] = ()
-    """The masks that stand for what its maker may not see, such as `[payment]`."""
+    """The masks that replace data which the exporting user may not see, such as `[payment]`."""
     left_out: dict[str, str] = {}
-    """By the id of a child that is not among `sources`: why not."""
+    """The reason why each omitted child is not in `sources`, by ID."""
     logs: dict[str, list[dict[str, Any]]] = {}
-    """By id of the execution: what its steps have logged, as the API has it."""
+    """The step logs in their API format, by execution ID."""
     edited: tuple[str, ...] = ()
-    """Those of the files that it was read from in which somebody has changed more than white space."""
+    """The bundle's files that were modified after the export, ignoring whitespace."""
 
     @property
     def has_placeholders(self) -> bool:
-        """Not all of its values are the real ones."""
+        """Whether some values are replaced by placeholders."""
         return ALL_VALUES not in self.values

@@ -1,7 +1,7 @@
-"""How long a step was to wait, where values have decided that: no more of it stays than the events tell. Pure.
+"""Redacts wait durations that were computed from values, so they reveal no more than the events do. Pure.
 
-The end of such a wait moves to the next moment at which a timer has rung; without one, to a day after the last event.
-So it comes before and after the same moves as it did.
+The end of such a wait moves to the next time that a timer fired, or else to one day after the last event. Its order
+relative to the recorded moves does not change.
 """
 
 from __future__ import annotations
@@ -28,14 +28,19 @@ _EPSILON_S: Final = 1e-5
 
 
 class DurationRedactor(RecordingVisitor):
-    """Of one execution. Its own walk gathers the moments, and adds the definitions to `words`."""
+    """Redacts the durations of one execution.
+
+    The constructor visits the recording to collect timer times, and adds the definitions to `vocabulary`.
+    """
 
     def __init__(self, source: RecordingSource, vocabulary: PublicVocabulary) -> None:
         self._vocabulary = vocabulary
         self._programs: dict[bytes, Program] = {}
         self._fired_times = {0.0}
         self._limits: set[float] = set()
-        """At which a step may have used up its timeout_s: a wait that ends before has to go on doing so."""
+        """The times at which a step's `timeout_s` may expire. A wait that ended before one must still end
+        before it.
+        """
         self._first_waits: dict[tuple[str, tuple[int, ...]], float] = {}
         self._left: set[tuple[str, tuple[int, ...], float]] = set()
         self._last = 0.0
@@ -45,7 +50,7 @@ class DurationRedactor(RecordingVisitor):
         self._boundaries = sorted(self._fired_times | {limit - _EPSILON_S for limit in self._limits})
 
     def struct(self, struct: Any) -> Any:
-        """See Walk."""
+        """Collect the timer times and deadlines in a struct."""
         self._last = max(self._last, self.at)
         if self.plan.hash not in self._programs:
             self._programs[self.plan.hash] = Program(self.plan)
@@ -57,9 +62,8 @@ class DurationRedactor(RecordingVisitor):
         elif isinstance(struct, Attempt) and struct.expires:
             self._limits.add(struct.expires)
         elif isinstance(struct, c.Completed) and struct.result.wait is not None:
-            self._first_waits[_first_step(self.plan, struct.segment), struct.path] = (
-                self.at
-            )  # it goes backwards
+            # moves are visited in reverse
+            self._first_waits[_first_step(self.plan, struct.segment), struct.path] = self.at
             if (timeout_s := self._programs[self.plan.hash].timeouts[struct.segment]) is not None:
                 self._limits.add(self.at + timeout_s)
         elif isinstance(struct, Execution | LoopBody):
@@ -69,7 +73,7 @@ class DurationRedactor(RecordingVisitor):
         return struct
 
     def redact(self, struct: Any, visitor: RecordingVisitor) -> Any:
-        """Any struct that this other walk comes to."""
+        """Return the struct that `visitor` is visiting, with its computed durations redacted."""
         plan = visitor.plan
 
         def is_computed(step: str) -> bool:
@@ -118,7 +122,7 @@ class DurationRedactor(RecordingVisitor):
         return struct
 
     def _round_up(self, due: float) -> float:
-        """0 is none."""
+        """Round a time up to the next boundary. Zero means no time, and is unchanged."""
         at = bisect_left(self._boundaries, due)
         return due and (self._boundaries[at] if at < len(self._boundaries) else self._far)
 
@@ -132,7 +136,7 @@ class DurationRedactor(RecordingVisitor):
         return seconds
 
     def _redact_approval(self, since: float, ask: ApprovalPrompt | None) -> ApprovalPrompt | None:
-        """Reminders that have come tell their rhythm."""
+        """Redact reminder and escalation intervals, unless they have elapsed and the events already reveal them."""
         if ask is None:
             return None
         remind_s, escalate_s = [
@@ -151,5 +155,8 @@ def _is_breakpoint(entry: JournalEntry) -> bool:
 
 
 def _first_step(plan: ControlPlan, segment: int) -> str:
-    """What waits begins its segment. A closed question may name one of the definition before a migration."""
+    """Return the segment's first step, which is the one that waits.
+
+    Return "" if there is no such segment: a closed approval may refer to the definition before a migration.
+    """
     return plan.step_ids[plan.segments[segment].steps[0]] if 0 <= segment < len(plan.segments) else ""

@@ -1,4 +1,4 @@
-"""Why a file is refused, in words that may be shown on a terminal."""
+"""The error for a rejected bundle file, with a message that is safe to print on a terminal."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ _CHARS_MAX: Final = 1000
 
 
 class BundleInvalid(RequestInvalid):
-    """A file is no bundle, or none that this release opens. What it has of the file's texts steers no terminal."""
+    """Raised when a file is not a bundle that this release can open. Control characters in the message are escaped."""
 
     def __init__(self, message: str) -> None:
         super().__init__(printable(message[:_CHARS_MAX]))
 
 
 def printable(text: str) -> str:
-    """On one line; what cannot be seen is written as an escape."""
+    """Return the text on one line, with unprintable characters escaped."""
     return "".join([each if each.isprintable() else ascii(each)[1:-1] for each in text])
 
 
 def quoted(text: str) -> str:
-    """A name out of a file, however long it is."""
+    """Quote a name taken from a file, truncating it if it is long."""
     return f"'{text}'" if len(text) <= _QUOTED_CHARS_MAX else f"'{text[:_QUOTED_CHARS_MAX]}…'"

@@ -1,4 +1,4 @@
-"""What the numbers in a bundle would expand to, counted before anything is computed of it. Pure."""
+"""Checks how many events and rounds a bundle would expand to, before it is played back. Pure."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from node.features.debugging.bundles.format import file_limits as limits
 from node.language.loading.loader import edges_max, steps_max
 from node.language.messages import ControlPlan, Spawn
 
-_INDEX_BYTES: Final = 8  # of a round, in the path of an event
+_INDEX_BYTES: Final = 8  # per round index in an event's path
 
 
 class ExpansionCounter:
-    """Of the executions of one bundle. `level`: the highest feature level that one of them ran under."""
+    """Totals over the executions of one bundle. `level` is the highest feature level that any of them ran under."""
 
     def __init__(self) -> None:
         self.level = 0
@@ -27,7 +27,7 @@ class ExpansionCounter:
         self._rounds = 0
 
     def problem_with(self, record: Execution, plan: ControlPlan, moves: Sequence[AnyMove]) -> str | None:
-        """Counts one more. What no execution has, or which bound is passed."""
+        """Count one more execution. Return a message if it is malformed or a limit is exceeded."""
         if (
             len(plan.step_ids) > steps_max
             or len(plan.segments) > steps_max
@@ -50,7 +50,7 @@ class ExpansionCounter:
         return self._problem_with_loops(plan, moves)
 
     def _problem_with_events(self, record: Execution, plan: ControlPlan) -> str | None:
-        """An entry names a task, and makes an event for each of its steps."""
+        """Count the events. A journal entry refers to a task, and produces an event for each of its steps."""
         ids, steps = plan.step_ids, [at for segment in plan.segments for at in segment.steps]
         if len(steps) > len(ids) or not all(0 <= at < len(ids) for at in steps):
             return "the tasks of its plan have steps that the workflow lacks"

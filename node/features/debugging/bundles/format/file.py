@@ -1,15 +1,15 @@
-"""A bundle as one file: a ZIP of JSON files, which every later release has to open. Pure.
+"""Reads and writes the debug bundle file: a ZIP of JSON files that every later release must open. Pure.
 
-    versions.json           the format, the release that has made it, which values are real, settings of the language
-    definition.json         the workflow, whole
-    recording.json          the execution as it is stored, with its inputs and results; its moves; its plan
+    versions.json           format number, release, names of the real values, language settings
+    definition.json         the complete workflow
+    recording.json          the stored execution with its inputs and results, its moves and its plan
     events.json             its journal
-    children/1/…            `recording.json` and `events.json` of each execution below it
-    definitions/1.json      their workflows, and those from before a migration
-    logs.json               what steps have logged, if that was asked for
+    children/1/…            `recording.json` and `events.json` of each descendant
+    definitions/1.json      their workflows, and workflows from before a migration
+    logs.json               step logs, if requested
 
-`layout.py` and `notation.py` say how structs and values stand in them. A release that writes a field which earlier
-ones lack needs no other `FORMAT`: those refuse just the bundles that have it.
+`struct_json.py` and `value_json.py` define the JSON form of structs and values. Adding a field does not require a new
+`FORMAT`, because older releases reject only the bundles that contain the field.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from node.language.steps.base import Settings
 FORMAT: Final = 1
 _DEFINITION: Final = "definition.json"
 _LOGS: Final = "logs.json"
-_STEPS: Final = "about"  # in an entry, for people: the ids of its steps
+_STEPS: Final = "about"  # lists an entry's step IDs, for human readers
 _UPGRADE: Final = "upgrade to open it"
 
 _RECORD: Final = converter_for(Execution)
@@ -56,12 +56,14 @@ _decode_moves: Final = msgspec.msgpack.Decoder(list[AnyMove]).decode
 Logs = dict[str, list[dict[str, Any]]]
 Word = Annotated[str, Meta(max_length=1000)]
 Id = Annotated[str, Meta(pattern=r"\A[0-9A-Za-z][0-9A-Za-z_.:/-]{0,199}\Z")]
-"""Of an execution: it stands in commands that people paste."""
+"""An execution ID. It is restricted because it appears in commands that users paste."""
 
 
 class BundleManifest(Struct, frozen=True, kw_only=True):
-    """`versions.json`; it belongs to its bundle. `feature_level`: the highest that its executions ran under.
-    `checksums`: by file."""
+    """The content of `versions.json`.
+
+    `feature_level` is the highest that the executions ran under. `checksums` is keyed by file name.
+    """
 
     format: int
     release: Annotated[str, Meta(pattern=r"\A[!-~]{0,100}\Z")]
@@ -77,7 +79,7 @@ class BundleManifest(Struct, frozen=True, kw_only=True):
 
 
 class _Recording(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """`recording.json`. `definition`: the name of its file; None: it was not kept any more."""
+    """The content of `recording.json`. `definition` is a file name, or None if the definition was no longer stored."""
 
     id: Id
     definition: Word | None
@@ -87,7 +89,10 @@ class _Recording(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 def pack_bundle(bundle: DebugBundle) -> bytes:
-    """The file. Raises TooLarge for what could not be opened; Conflict for a value that is sealed or lies elsewhere."""
+    """Return the bundle as a ZIP file.
+
+    Raises `TooLarge` if it would be too large to open, and `Conflict` if a value is encrypted or stored externally.
+    """
     try:
         return with_logs(_Packer(bundle).file(), bundle.logs)
     except CodecError as error:
@@ -95,12 +100,12 @@ def pack_bundle(bundle: DebugBundle) -> bytes:
 
 
 def with_logs(data: bytes, logs: Logs) -> bytes:
-    """A file that `packed` has made without any. Raises TooLarge."""
+    """Add logs to a file that `pack_bundle` created without them. Raises `TooLarge`."""
     return build_zip({_LOGS: json_text.format_document(logs)}, to=data) if logs else data
 
 
 def unpack_bundle(data: bytes) -> DebugBundle:
-    """Nothing of it is run, and nothing is written. Raises BundleInvalid."""
+    """Parse a bundle file without running or writing anything. Raises `BundleInvalid`."""
     try:
         return _Unpacker(BundleArchive(data)).bundle()
     except RecursionError:
@@ -192,7 +197,7 @@ class _Packer:
 
 
 def _name_steps(scope: dict[str, Any], ids: Sequence[str]) -> None:
-    """For people, who know a step by its id."""
+    """Append the step ID to each step number in `outputs`, for human readers."""
     scope["outputs"] = {
         f"{at} {ids[int(at)]}" if int(at) in range(len(ids)) else at: value
         for at, value in scope["outputs"].items()
@@ -238,7 +243,7 @@ class _Unpacker:
         )
 
     def _read_versions(self) -> BundleManifest:
-        """What a later format has beside its number, nobody can know."""
+        """Read the manifest. The format number is checked first, because a later format may change everything else."""
         document = json_text.parse_document(VERSIONS, self._content(VERSIONS), self._memory)
         if type(document) is not dict or type(format := document.get("format")) is not int or format < 1:
             raise BundleInvalid(f"this ZIP is no bundle: its {VERSIONS} has no number of a `format`")
@@ -272,14 +277,15 @@ class _Unpacker:
             raise BundleInvalid(f"{_made_by(release)} of an execution at {known}: {_UPGRADE}")
 
     def _execution(self, folder: str) -> tuple[str, RecordingSource]:
-        """In steps, so that the values are in memory twice at most."""
+        """Read one execution in stages, so that at most two copies of its values are in memory."""
         name = f"{folder}recording.json"
         try:
             id, source = self._encoded(name, *self._structs(name, f"{folder}events.json"))
             decode_execution(source.record), decode_control(source.control)
             for part in source.parts:
                 _decode_moves(part.moves)
-        except (msgspec.ValidationError, TypeError, OverflowError) as error:  # a value where none belongs
+        except (msgspec.ValidationError, TypeError, OverflowError) as error:
+            # a value in a field that cannot hold it
             raise BundleInvalid(f"{name}: {error}") from None
         return id, source
 

@@ -1,22 +1,22 @@
-"""The bounds of a bundle's file. What would be refused when it is opened is refused when it is made."""
+"""Limits of a debug bundle file. A bundle that would be rejected on opening is already rejected on export."""
 
 from __future__ import annotations
 
 from typing import Final
 
 unpacked_bytes_max: Final = 256 * 1024 * 1024
-"""Of all files in it together, counted as they are read."""
+"""The total size of all files, counted as they are read."""
 file_bytes_max: Final = 384 * 1024 * 1024
-"""Of the file itself: as much, not compressed, sealed and armored."""
+"""The size of the bundle file. It fits `unpacked_bytes_max` uncompressed, encrypted and ASCII-armored."""
 files_max: Final = 40_000
-"""In the ZIP, with its folders and what a desktop adds to them."""
+"""The number of ZIP entries, including folders and desktop metadata."""
 parsed_bytes_max: Final = 512 * 1024 * 1024
-"""Of its JSON in memory: its bytes, four times in a text that is not ASCII, and 64 a bracket, name or element."""
+"""The estimated memory of the parsed JSON: its bytes (times 4 if not ASCII), plus 64 per bracket, key or element."""
 events_max: Final = 1_000_000
-"""Steps that the entries of its journals are about: each makes one event or two."""
+"""The number of step references in all journals. Each produces one or two events."""
 rounds_max: Final = 2_000_000
-"""That its loops ask for, together."""
+"""The total number of rounds that all loops request."""
 open_tasks_max: Final = 2_000_000
-"""Of one loop: the rounds that it begins at once, times the tasks of a round."""
+"""The concurrent rounds of one loop, multiplied by the tasks in each round."""
 timelines_s_max: Final = 45.0
-"""Processor time in which the moments of its executions have to be computed."""
+"""The CPU time allowed for computing the timelines of all executions."""

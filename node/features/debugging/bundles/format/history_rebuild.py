@@ -1,7 +1,7 @@
-"""The history of an execution whose values were opened or replaced, in the words of the run rule for these. Pure.
+"""Regenerates the messages in an execution's history after its values were decrypted or redacted. Pure.
 
-The rule puts texts together: of an error and the beginning of its item, of a reason, of sizes. A history that had other
-words than it makes would end the moments there. Only words are taken over; what happened, and when, has to be the same.
+The run rule composes messages from errors, item previews, reasons and sizes. If the stored text differed from the
+generated text, playback would stop there. Only such details are replaced. The events and their times must still match.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from node.language.v2.steps.control import caught_error
 
 
 def rebuild_history(source: RecordingSource) -> RecordingSource:
-    """As far as it is recorded."""
+    """Return the source with its history regenerated, as far as the recording reaches."""
     timeline = _RebuildingTimeline(source)
     while not timeline.advance(10_000):
         pass

@@ -1,4 +1,4 @@
-"""The job that makes a bundle's file, in the leader's process for jobs."""
+"""The job that builds a debug bundle file in one of the leader's job processes."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ from node.language.values import Bytes
 from node.values.fields import BigValue
 
 bundle_bytes_max: Final = 31 * 1024 * 1024
-"""Of the ZIP that the leader makes: it has to fit into one answer between nodes."""
+"""The size limit of the ZIP, which must fit into one response between nodes."""
 
 
 class ExportedBundleFile(Struct, frozen=True):
-    """`file`: as a value, sealed if any in it was. `ids`: of the executions in it."""
+    """A bundle file and the IDs of its executions. `file` is an encoded value, encrypted if any value in it was."""
 
     file: BigValue
     ids: list[str]
 
 
 class ExportBundleJob(RecordingJob[ExportedBundleFile], frozen=True, tag="MakeBundle"):
-    """`values`: as `names_in` gives them."""
+    """Exports an execution. `values` names the real values, as returned by `parse_selectors`."""
 
     is_bulk = True
     advice = "export one of its children, or look at it in the cluster, by its id"
     values: tuple[str, ...]
 
     def execute(self, reader: RecordingReader) -> ExportedBundleFile:
-        """Raises NotFound, NotRecorded, RequestInvalid, TooLarge."""
-        # The leader needs this class, and nothing of what it does.
+        """Build the file. Raises `NotFound`, `NotRecorded`, `RequestInvalid` or `TooLarge`."""
+        # Imported here because the leader needs only the class, not its implementation.
         from node.coordinator.replay.process.reader import ClusterRecordingReader
         from node.features.debugging.bundles.format.builder import build_bundle
         from node.features.debugging.bundles.format.file import pack_bundle

@@ -1,4 +1,4 @@
-"""The files of a bundle as texts: written for people, and read however an editor has saved them. Pure."""
+"""Formats a bundle's files as readable JSON, and parses them however a text editor has saved them. Pure."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from node.language.loading.loader import body_bytes_max
 from node.language.loading.source import SourceInvalid, decode_text, encoding_of
 from node.language.packages.pins import PINS_PREFIX
 
-_INDENTED_BYTES_MAX: Final = 64 * 1024  # above this a move or an entry has one line
+_INDENTED_BYTES_MAX: Final = 64 * 1024  # larger files have one line per move or entry
 _PIECE_BYTES: Final = 1024 * 1024
 _ITEM_BYTES: Final = 64
-_WIDE: Final = 4  # one character makes Python take so many bytes for each of its text
+_WIDE: Final = 4  # one wide character makes Python use this many bytes for each in the string
 _NON_STRUCTURAL_BYTES: Final = bytes(set(range(256)) - set(b"[{,:"))
 _PINNED: Final = PINS_PREFIX.encode()
 _PINNED_COMPACT: Final = _PINNED.replace(b" ", b"")
@@ -31,7 +31,7 @@ _print: Final = msgspec.json.Encoder().encode
 
 
 def format_document(document: Any) -> bytes:
-    """JSON, on lines."""
+    """Format a document as multi-line JSON."""
     text = _print(document)
     if len(text) <= _INDENTED_BYTES_MAX:
         return msgspec.json.format(text, indent=1) + b"\n"
@@ -39,12 +39,12 @@ def format_document(document: Any) -> bytes:
 
 
 def checksum_of(document: Any) -> int:
-    """Of what it says, however that is written. It tells an edit, and proves nothing. Raises OverflowError."""
+    """Return a checksum that ignores formatting. It detects edits, but is not tamper-proof. Raises `OverflowError`."""
     return crc32(_pack(document))
 
 
 class ParseMemoryBudget:
-    """Counts what the JSON of one bundle would take of it, before that is taken."""
+    """Estimates the memory that a bundle's JSON needs, before it is parsed."""
 
     def __init__(self) -> None:
         self._texts: list[bytes] = []
@@ -52,19 +52,20 @@ class ParseMemoryBudget:
         self._size = 0
 
     def take(self, text: bytes) -> bool:
-        """False: with this it is more than `parsed_bytes_max`."""
+        """Count a JSON text. Return False if the total now exceeds `parsed_bytes_max`."""
         self._texts.append(text)
         self._bytes += len(text)
-        if self._bytes * (1 + _ITEM_BYTES) > limits.parsed_bytes_max:  # else it cannot be
+        # otherwise the limit cannot be exceeded
+        if self._bytes * (1 + _ITEM_BYTES) > limits.parsed_bytes_max:
             self._size += sum(map(_size_of, self._texts))
             self._texts.clear()
         return self._size <= limits.parsed_bytes_max
 
 
 def _size_of(text: bytes) -> int:
-    """Commas and brackets within texts are no elements."""
+    """Estimate the parsed size of JSON. Commas and brackets inside strings do not count as elements."""
     size, within = len(text), 0
-    begun, is_wide = 0, False  # of what goes on in the next piece
+    begun, is_wide = 0, False  # the part that continues in the next piece
     for escape, plain in ((b"\\\\", b"__"), (b'\\"', b"__"), (b"\\u", b"\xff_")):
         text = text.replace(escape, plain)
     for at in range(0, len(text), _PIECE_BYTES):
@@ -81,7 +82,7 @@ def _size_of(text: bytes) -> int:
 
 
 def parse_document(name: str, content: bytes, memory: ParseMemoryBudget) -> Any:
-    """Raises BundleInvalid, RecursionError."""
+    """Parse one JSON file of a bundle. Raises `BundleInvalid` or `RecursionError`."""
     text = _utf8(name, content)
     if not memory.take(text):
         raise BundleInvalid(
@@ -108,7 +109,7 @@ def _utf8(name: str, content: bytes) -> bytes:
 
 
 def format_definition(payload: bytes) -> bytes:
-    """On lines, where its very bytes can be had back from that."""
+    """Indent a definition, provided that its exact bytes can be recovered from the result."""
     if len(payload) <= _INDENTED_BYTES_MAX:
         with contextlib.suppress(msgspec.DecodeError, ValueError):
             text = msgspec.json.format(payload, indent=1) + b"\n"
@@ -120,8 +121,10 @@ def format_definition(payload: bytes) -> bytes:
 def parse_definition(
     name: str, content: bytes, checksum: int | None, memory: ParseMemoryBudget, *, has_packages: bool
 ) -> bytes:
-    """The one with this checksum, if only white space and escapes are others; else as it stands there. Raises
-    BundleInvalid, RecursionError."""
+    """Return the definition in a file, restoring its original bytes if only whitespace and escapes differ.
+
+    The original is recognized by `checksum`. Raises `BundleInvalid` or `RecursionError`.
+    """
     if len(content) <= body_bytes_max and crc32(content) == checksum:
         return content
     text = _utf8(name, content)
@@ -140,7 +143,7 @@ def parse_definition(
 
 
 def _compact_variants(text: bytes) -> Iterator[bytes]:
-    """As a node may have kept it."""
+    """Yield the compact forms in which a node may have stored the definition."""
     compact = msgspec.json.format(text, indent=-1)
     yield from (compact, _pinned(compact))
     with contextlib.suppress(ValueError):

@@ -1,7 +1,7 @@
-"""What stands for a text, a number, a time or a file: another one of the same type and length. Pure.
+"""Generates placeholders of the same type and length for strings, numbers, times and files. Pure.
 
-Equal ones get equal ones, and different ones different ones for as long as their length has others left. A stand-in is
-drawn by a keyed hash, so whoever lacks the key cannot try values against it.
+Equal values get equal placeholders. Different values get different ones, as long as unused ones of that length remain.
+Placeholders come from a keyed hash, so nobody without the key can test guesses against them.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from node.coordinator.run.approvals.decisions import LOGIN_KINDS
 
 KEY_BYTES: Final = 32
 
-_DRAWS: Final = 16  # then what is still free is looked for
-_SEARCHED_MAX: Final = 1_000_000  # numbers of one length; of more a bundle has only some
+_DRAWS: Final = 16  # random tries before searching for an unused value
+_SEARCHED_MAX: Final = 1_000_000  # a bundle cannot exhaust a larger range of numbers
 _LETTERS: Final = [
     bytes([ord(alphabet[byte % len(alphabet)]) for byte in range(256)])
     for alphabet in (ascii_lowercase, ascii_letters + digits)
 ]
 _WIDE: Final = {2: (0x100, 0x150), 3: (0x4E00, 0x5000), 4: (0x20000, 0xA000)}
-"""By their bytes in UTF-8: (the first, how many) of letters that are written from left to right."""
+"""Ranges of left-to-right letters as (first code point, count), by UTF-8 length."""
 _TOKEN: Final = re.compile(r"([^ ]+) \((.+)\)", re.DOTALL)
 _DIGITS: Final = re.compile(r"(-?[0.]*)([1-9][0-9.]*)(e.*)?")
 _WHOLE_MAX: Final = 2**53
@@ -38,10 +38,10 @@ Number = int | float
 
 
 class PlaceholderGenerator:
-    """Those of one bundle."""
+    """Generates and remembers the placeholders of one bundle."""
 
     def __init__(self, key: bytes, words: Iterable[str] = ()) -> None:
-        """`key`: random, and kept nowhere else. `words`: no stand-in is one of them."""
+        """Create a generator. `key` must be random and stored nowhere else. `words` are never used as placeholders."""
         self._key = key
         self._texts: dict[str, str] = {}
         self._numbers: dict[Number | str, Number] = {}
@@ -50,8 +50,10 @@ class PlaceholderGenerator:
         self._taken: set[object] = set(words)
 
     def text(self, text: str) -> str:
-        """With as many characters, and bytes. A login stays one of its kind: the run rule tells people apart by the
-        names in them."""
+        """Return a placeholder with the same number of characters and bytes.
+
+        A login retains its kind and structure, because the run rule distinguishes users by the names in it.
+        """
         kind, colon, rest = text.partition(":")
         if not colon or kind not in LOGIN_KINDS:
             return self._letters(text)
@@ -67,7 +69,7 @@ class PlaceholderGenerator:
         if text and text not in self._texts:
             real = text.encode("utf-8", "surrogatepass")
             for draw in count():
-                # Once letters and digits are used up, as by texts of one character, there are wider ones.
+                # Fall back to wider characters when letters and digits run out, as they can for one-character strings.
                 more = max(len(real) - len(text), min(draw // (32 * _DRAWS), 3))
                 drawn = self._keyed_hash(b"text" + real, draw, len(text) + 2 * more)
                 made = _bytes_to_text(drawn, len(text), more, _LETTERS[draw >= _DRAWS])
@@ -78,7 +80,7 @@ class PlaceholderGenerator:
         return text and self._texts[text]
 
     def number(self, number: Number) -> Number:
-        """With its sign, as many digits, and the point at the same place."""
+        """Return a placeholder with the same sign, number of digits and position of the decimal point."""
         if isinstance(number, float) and not (number.is_integer() and abs(number) < _WHOLE_MAX):
             if math.isfinite(number) and repr(number) not in self._numbers:
                 self._numbers[repr(number)] = self._fraction(number)
@@ -92,7 +94,8 @@ class PlaceholderGenerator:
         size, sign = abs(whole), -1 if whole < 0 else 1
         high = 10 ** len(str(size))
         low = 0 if 0 <= whole < 10 else high // 10
-        for bound in (_WHOLE_MAX, _INT64_MAX + 1):  # it stays what a float, or an int64, can hold
+        # it must still fit a float or an int64 if the original does
+        for bound in (_WHOLE_MAX, _INT64_MAX + 1):
             low, high = (low, min(high, bound)) if size < bound else (max(low, bound), high)
         if whole == -_INT64_MAX - 1:
             low, high = 10**18, _INT64_MAX
@@ -110,7 +113,7 @@ class PlaceholderGenerator:
             return other if math.isfinite(other) and other else None
 
         def alike(digits: int) -> float | None:
-            """Not all rows of 17 digits are a float of their own."""
+            """Return the float if it has the original's shape. Not every 17-digit sequence is a distinct float."""
             other = made(digits)
             is_alike = other is not None and other.is_integer() == number.is_integer()
             return other if is_alike and len(repr(other)) == len(repr(number)) else None
@@ -123,7 +126,7 @@ class PlaceholderGenerator:
     def _unused_number(
         self, real: Number, low: int, high: int, made: Callable[[int], Number | None]
     ) -> Number:
-        """One that is made of a number from `low` to below `high`. Itself only if no other is found."""
+        """Return an unused number built from an integer in `range(low, high)`, or `real` if none is found."""
         size, seed = high - low, b"number" + repr(real).encode()
         draws, searched = (_DRAWS, size) if size <= _SEARCHED_MAX else (64 * _DRAWS, 0)
         at = 0
@@ -138,7 +141,7 @@ class PlaceholderGenerator:
         return real
 
     def data(self, data: bytes) -> bytes:
-        """Of a file, or a digest."""
+        """Return a placeholder of the same length for file content or a digest."""
         if data and data not in self._data:
             for draw in range(256 * _DRAWS):
                 made = self._keyed_hash(b"data" + data, draw, len(data))
@@ -149,7 +152,7 @@ class PlaceholderGenerator:
         return data and self._data[data]
 
     def time(self, time: datetime) -> datetime:
-        """In UTC; in whole seconds if that is."""
+        """Return a placeholder time in UTC. It has whole seconds if the original does."""
         if time not in self._times:
             for draw in count():
                 drawn = int.from_bytes(self._keyed_hash(b"time" + time.isoformat().encode(), draw, 16), "big")
@@ -166,7 +169,7 @@ class PlaceholderGenerator:
 
 
 def _bytes_to_text(drawn: bytes, length: int, more: int, letters: bytes) -> str:
-    """So many characters, with `more` bytes than that. The wide ones come first, wherever the real text has them."""
+    """Build a string of `length` characters and `length + more` bytes. Wide characters always come first."""
     wide: list[str] = []
     while more > 0 and len(wide) < length:
         width = min(-(-more // (length - len(wide))), 3) + 1

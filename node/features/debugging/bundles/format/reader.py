@@ -1,4 +1,4 @@
-"""A `Reading` of a bundle: on it run the jobs that a leader runs on its recordings, with no node anywhere."""
+"""A `RecordingReader` for a debug bundle, so that the leader's recording jobs can run without a node."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ from node.language.plan import Plan
 from node.language.values import Value
 
 plans_max: Final = 16
-"""Compiled definitions that a process keeps from one bundle to the next; the one that was used longest ago goes."""
+"""The size of the LRU cache of compiled definitions, which is shared between bundles."""
 
 _plans: OrderedDict[tuple[bytes, bytes], Plan] = OrderedDict()
 
 
 class BundleRecordingReader:
-    """For any number of jobs, one after the other: it keeps the timelines that it has computed."""
+    """Reads a bundle for any number of sequential jobs, and caches the timelines that it computes."""
 
     def __init__(self, bundle: DebugBundle, sources: Mapping[str, RecordingSource] | None = None) -> None:
-        """`sources`: in the place of the bundle's own, those that a replay of it has made."""
+        """Create a reader. `sources`, if given, are the recordings of a replay, which replace the bundle's own."""
         self.bundle = bundle
         self.sources = bundle.sources if sources is None else sources
         self.masked: set[str] = set()
@@ -41,7 +41,7 @@ class BundleRecordingReader:
         self._compiled: dict[bytes, Plan] = {}
 
     def timeline(self, id: str) -> Timeline:
-        """See Reading. Raises NotFound, BundleInvalid, TooLarge."""
+        """Return an execution's timeline. Raises `NotFound`, `BundleInvalid` or `TooLarge`."""
         if id not in self._timelines:
             if id not in self.sources:
                 why = f": {self.bundle.left_out[id]}" if id in self.bundle.left_out else ""
@@ -50,7 +50,7 @@ class BundleRecordingReader:
         return self._timelines[id]
 
     def has_computed(self, id: str) -> bool:
-        """That timeline."""
+        """Return whether the execution's timeline is cached."""
         return id in self._timelines
 
     def _compute_timeline(self, id: str) -> Timeline:
@@ -61,7 +61,7 @@ class BundleRecordingReader:
                 pass
         except MemoryError:
             raise
-        except Exception:  # whoever has made the file may have written anything
+        except Exception:  # the file is untrusted and may contain anything
             raise BundleInvalid(inconsistency_message(id)) from None
         self._spent_s = time.thread_time() - began
         if self._spent_s >= limits.timelines_s_max:
@@ -69,7 +69,7 @@ class BundleRecordingReader:
         return timeline
 
     def plan(self, payload: bytes) -> Plan:
-        """See Reading. Python steps and those of packages are stand-ins. Raises Conflict."""
+        """Compile a definition, with stubs for Python and package steps. Raises `Conflict`."""
         if payload not in self._compiled:
             language = self.bundle.language
             key = payload, sha256(msgspec.msgpack.encode(language)).digest()
@@ -82,29 +82,29 @@ class BundleRecordingReader:
         return self._compiled[payload]
 
     def decrypt(self, encoded: bytes) -> Value:
-        """See Reading. Masks and stand-ins were put in when the bundle was made."""
+        """Decode a value and record the masks in it. Masks and placeholders were inserted on export."""
         self.masked.update([mask for mask, text in self._masks.items() if text in encoded])
         return codec.decode(encoded)
 
     def decrypt_text(self, text: str) -> str:
-        """See Reading."""
+        """Return the text unchanged, and record the masks in it."""
         self.masked.update([mask for mask in self._masks if mask in text])
         return text
 
     def mask_all_classified(self) -> None:
-        """See Reading. Nothing in a bundle is marked any more."""
+        """Do nothing: values in a bundle carry no classification."""
 
     def encrypt(self, value: Value) -> bytes:
-        """See Reading. Nothing of a bundle is sealed."""
+        """Encode a value. Nothing in a bundle is encrypted."""
         return codec.encode(value)
 
 
 def inconsistency_message(id: str) -> str:
-    """Why nothing can be computed of a file that is well formed."""
+    """Return the error message for a well-formed bundle whose parts contradict each other."""
     return f"the record, plan and events of execution {quoted(id)} in this bundle do not fit together"
 
 
 def timeline_timeout_error() -> TooLarge:
-    """Its timelines have used up their time."""
+    """Return the error for timelines that exceeded their time limit."""
     bound = f"{limits.timelines_s_max:g} s (timelines_s_max)"
     return TooLarge(f"the moments of this bundle could not be computed within {bound}")

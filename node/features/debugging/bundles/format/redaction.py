@@ -1,7 +1,7 @@
-"""An execution with stand-ins for all values that were not named. Pure.
+"""Replaces all values of an execution with placeholders, except those selected by name. Pure.
 
-What stays of a value is what the engine reads when it shows a moment: names of fields that the language or the
-definition has, the port that a result has taken, the number of a round, which variable was set.
+The parts that the engine needs for time travel are preserved: field names known to the language or the definition, the
+port that a result took, round indexes, and the name of a variable that was set.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from node.language.values import (
 )
 
 LEFT_OUT: Final = "(left out)"
-"""In the place of the text of an error, of a reason, and of a code that may be made of a value."""
+"""Replaces error messages, reasons, and error codes that may be derived from a value."""
 
 _PORT_FIELDS: Final = frozenset({"path", "output_path", "error_output_path", "choice"})
 _PORT_FLAGS: Final = frozenset({"true_path", "false_path", "condition_met"})
@@ -46,15 +46,15 @@ _ERROR_FIELDS: Final = frozenset({"last_error", "error_message"})
 _OPERATIONS: Final = frozenset({"get", "set", "delete"})
 _STATUSES: Final = frozenset({"completed", "failed", "cancelled", "terminated"})
 _ROUND: Final = re.compile(r"\[[0-9]+\]\.?")
-_STATE_COUNTERS_START: Final = 6  # from here on `RunState.encode` has how often something was done
+_STATE_COUNTERS_START: Final = 6  # from this index on, `RunState.encode` stores operation counts
 
 SelectionTree = dict[str | int, Any]
-"""What is named, by field or place; _WHOLE where all that is below is."""
+"""The selected values, as a tree by field or index. `_WHOLE` selects an entire subtree."""
 _WHOLE: Final[SelectionTree] = {}
 
 
 def build_selection(paths: Iterable[Path]) -> SelectionTree:
-    """As one tree."""
+    """Merge the paths into one selection tree."""
     selection: SelectionTree = {}
     for path in sorted(paths, key=len):
         at = selection
@@ -66,10 +66,10 @@ def build_selection(paths: Iterable[Path]) -> SelectionTree:
 
 
 class BundleRedactor(RecordingVisitor):
-    """For all executions of one bundle, whose values are opened."""
+    """Redacts all executions of one bundle. Their values must already be decrypted."""
 
     def __init__(self, vocabulary: PublicVocabulary, key: bytes, public: Collection[str]) -> None:
-        """`public`: texts that stay wherever they stand: masks, and ids of executions."""
+        """Create a redactor. `public` lists strings that are never replaced: masks and execution IDs."""
         self._vocabulary = vocabulary
         self._public = {*public, BY_POLICY}
         self._placeholders = PlaceholderGenerator(key, vocabulary.names | vocabulary.ports | self._public)
@@ -79,12 +79,12 @@ class BundleRedactor(RecordingVisitor):
     def redact(
         self, source: RecordingSource, durations: DurationRedactor, selection: SelectionTree | None = None
     ) -> RecordingSource:
-        """Its history has yet to be told anew (retelling.py)."""
+        """Return the redacted source. Its history must then be rebuilt (`history_rebuild.py`)."""
         self._durations, self._selection = durations, selection
         return self.source(source)
 
     def value(self, content: FieldContent, encoded: bytes) -> bytes:
-        """See Walk."""
+        """Redact an encoded value, except for selected inputs."""
         if content is FieldContent.DIGEST:
             return self._placeholders.data(encoded)
         if content is FieldContent.INPUTS and (selection := _subtree(self._selection, "inputs")) is not None:
@@ -99,19 +99,19 @@ class BundleRedactor(RecordingVisitor):
             )
             try:
                 self._known[content, encoded] = codec.encode(hide(codec.decode(encoded)))
-            except codec.CodecError:  # a runner has reported it, and it has not counted
+            except codec.CodecError:  # a runner reported it, and it was rejected
                 self._known[content, encoded] = codec.encode(None)
         return self._known[content, encoded]
 
     def result(self, step: str, encoded: bytes) -> bytes:
-        """See Walk."""
+        """Redact a step's result, except for its selected parts."""
         selection = _subtree(_subtree(self._selection, "node"), step)
         if selection is None:
             return self.value(FieldContent.VALUE, encoded)
         return codec.encode(self._value(codec.decode(encoded), selection))
 
     def text(self, content: FieldContent, text: str) -> str:
-        """See Walk. The run rule tells the beginning of an item itself where an error has none."""
+        """Redact a string. An error's item preview is emptied, because the run rule regenerates it."""
         if content is FieldContent.BEGINNING:
             return ""
         if content is FieldContent.CODE and (text in CODES or text in self._vocabulary.names):
@@ -128,7 +128,7 @@ class BundleRedactor(RecordingVisitor):
         return text if text in allowed or text in self._public else self._placeholders.text(text)
 
     def struct(self, struct: Any) -> Any:
-        """See Walk: numbers that values may have decided, as far as they make no difference to the run rule."""
+        """Redact numbers that may be derived from values, as far as this does not affect the run rule."""
         if isinstance(struct, Usage) and struct.meters:
             meters = [
                 (name, amount if name == REGION_WAIT_METER else float(self._placeholders.number(amount)))
@@ -151,7 +151,7 @@ class BundleRedactor(RecordingVisitor):
         return self._durations.redact(struct, self)
 
     def _redact_error_text(self, text: str) -> str:
-        """It has those phrases that the real one has, and no others: they decide whether a step is tried again."""
+        """Return a replacement that contains exactly the original's known phrases, as they decide whether to retry."""
         phrases = self._vocabulary.phrases
         found = sorted([phrase for phrase in phrases if phrase in text])
         for redacted in (" … ".join([LEFT_OUT, *found]), "…".join(["", *found, ""])):
@@ -195,7 +195,7 @@ class BundleRedactor(RecordingVisitor):
             case str():
                 return value and self.text(FieldContent.TEXT, value)
             case bool():
-                return False  # there are only two: were they told apart, one that is known would tell all
+                return False  # with only two values, one known mapping would reveal all booleans
             case int() | float():
                 return placeholders.number(value)
             case datetime():
@@ -251,7 +251,7 @@ class BundleRedactor(RecordingVisitor):
         return type(id := value.get("execution_id")) is str and id in self._public
 
     def _error(self, error: dict[str, Value]) -> dict[str, Value]:
-        """As the run rule would make it of the error that is in the bundle."""
+        """Redact an error object to match what the run rule would build from the bundle's redacted error."""
         steps = self._vocabulary.steps
         redacted: dict[str, Value] = {}
         for name, each in error.items():
@@ -279,7 +279,7 @@ def _subtree(selection: SelectionTree | None, part: str | int) -> SelectionTree 
 
 
 def _is_error(value: dict[str, Value]) -> bool:
-    """Of a step, or of a child."""
+    """Return whether the object is the error of a step or of a child execution."""
     return "code" in value and "message" in value and ("step" in value or "node" in value)
 
 

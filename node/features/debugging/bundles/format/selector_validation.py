@@ -1,4 +1,4 @@
-"""Whether an execution has the values that somebody names. Pure."""
+"""Checks that an execution contains the values that the user selected. Pure."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _SUGGESTION_CHARS_MAX: Final = 100
 
 
 def check_selectors(source: RecordingSource, names: Sequence[str]) -> None:
-    """Of one whose values are opened. In a loop a name matches if it does in any round. Raises RequestInvalid."""
+    """Raise `RequestInvalid` if a selector matches nothing in the decrypted source. In a loop, any round may match."""
     found = _ValueCollector()
     found.source(source)
     for name in names:

@@ -1,8 +1,8 @@
-"""Records, plans and moves as JSON, by the types of their fields. Pure.
+"""Converts records, plans and moves to and from JSON, based on their field types. Pure.
 
-A struct is an object with the names of its fields, without those that are null or have their default; one of several
-kinds says which under `is`. So these names are the format of bundles, as the order of the fields is that on disk.
-`bytes` are a value of a user, unless `_SPECIAL` says otherwise.
+A struct becomes an object keyed by field name, omitting null and default fields. A member of a union has its type name
+under `is`. These names are therefore part of the bundle format, just as field order is part of the disk format. A
+`bytes` field holds a user's value, unless it is listed in `_SPECIAL`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ from node.language.codec import CodecError
 from node.language.messages import ControlPlan, Usage
 
 KIND: Final = "is"
-_NUMBERED: Final = re.compile(r"(-?[0-9]{1,18})(?: .*)?", re.DOTALL)  # what follows the number is for people
+# text after the number is for human readers
+_NUMBERED: Final = re.compile(r"(-?[0-9]{1,18})(?: .*)?", re.DOTALL)
 _NO_DEFAULT: Final = object()
 _TYPE_NAMES: Final = {
     bool: "true or false",
@@ -64,7 +65,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class JsonMismatch(Exception):
-    """Something is not what its place takes. `may_be_newer`: a later release may have written it so."""
+    """Raised when JSON does not match the expected type. `may_be_newer` means a later release may have written it."""
 
     def __init__(self, problem: str, *, may_be_newer: bool = False) -> None:
         super().__init__(problem)
@@ -73,13 +74,13 @@ class JsonMismatch(Exception):
         self.place = ""
 
     def within(self, place: str | int) -> JsonMismatch:
-        """On its way out."""
+        """Prepend a field or index to the error's location as the error propagates."""
         self.place = (f"[{place}]" if isinstance(place, int) else f".{place[:40]}") + self.place
         return self
 
 
 class JsonConverter(NamedTuple):
-    """There and back. `write` raises CodecError, `read` Misfit."""
+    """A pair of conversion functions. `write` raises `CodecError`, and `read` raises `JsonMismatch`."""
 
     write: Callable[[Any], Any]
     read: Callable[[Any], Any]
@@ -92,7 +93,7 @@ def stored_name(cls: type) -> str:
 
 @cache
 def converter_for(kind: Any) -> JsonConverter:
-    """Of a type that msgspec knows."""
+    """Return the converter for a type that msgspec supports."""
     return _converter(types.type_info(kind), "", {})
 
 
@@ -116,7 +117,7 @@ def _converter(kind: types.Type, where: str, known: dict[Any, JsonConverter]) ->
             key, value = _converter(kind.key_type, where, known), _converter(kind.value_type, where, known)
             if isinstance(kind.key_type, types.StrType) or where.endswith(".outputs"):
                 return _object(value, is_numbered=isinstance(kind.key_type, types.IntType))
-            return _pairs(_sequence(_tuple([key, value])))  # their order counts, and formatters sort names
+            return _pairs(_sequence(_tuple([key, value])))  # order matters, and formatters sort object keys
         case types.BytesType() | types.ByteArrayType() | types.IntType() if where in _SPECIAL:
             return _SPECIAL[where]()
         case types.BytesType():
@@ -160,7 +161,7 @@ def _struct(kind: types.StructType, known: dict[Any, JsonConverter]) -> JsonConv
                 f"{next(name for name in required if name not in fields)} is missing"
             ) from None
 
-    known[kind.cls] = JsonConverter(write, read)  # a body has what its loops have kept, which has bodies
+    known[kind.cls] = JsonConverter(write, read)  # registered early, because types can be recursive
     for field in kind.fields:
         of, default = field.type, _default_of(field)
         if isinstance(of, types.UnionType) and of.includes_none and default in (None, _NO_DEFAULT):
@@ -233,7 +234,7 @@ def _read_each(readers: Iterable[Callable[[Any], Any]], plain: list[Any]) -> tup
 
 
 def _sequence(item: JsonConverter) -> JsonConverter:
-    """What is read is only encoded, so a tuple does for a list."""
+    """Return a sequence converter. It reads lists as tuples, which is enough because they are only re-encoded."""
 
     def read(plain: Any) -> tuple[Any, ...]:
         if type(plain) is not list:
@@ -332,7 +333,7 @@ def _hex() -> JsonConverter:
 
 
 def _encoded(kind: Any, encode: Callable[[Any], bytes] = _encode) -> JsonConverter:
-    """Bytes that are such a thing, or none."""
+    """Return a converter for bytes that hold an encoded `kind`, or are empty."""
     converter, decode = converter_for(kind), msgspec.msgpack.Decoder(kind).decode
     return JsonConverter(
         lambda data: converter.write(decode(data)) if data else None,
@@ -382,7 +383,7 @@ _SPECIAL: Final[dict[str, Callable[[], JsonConverter]]] = {
     "Attempt.stage": lambda: _enum_by_name(Stage),
     "Attempt.used": lambda: _encoded(Usage, encode_usage),
     "PriorRecord.control": lambda: _encoded(ControlPlan),
-    "PriorRecord.payload": lambda: JsonConverter(_identity, _identity),  # a file of its own
+    "PriorRecord.payload": lambda: JsonConverter(_identity, _identity),  # stored in a separate file
     "PriorRecord.record": lambda: _encoded(Execution),
     "JournalEntry.kind": lambda: _enum_by_name(EntryKind),
     "JournalEntry.timings": lambda: _encoded(dict[int, tuple[int, int]]),

@@ -1,7 +1,8 @@
-"""Values as JSON, without loss. Pure.
+"""Converts values to and from JSON without loss. Pure.
 
-What JSON has stands as it is. All else is an object with one name, which begins with `$`: `{"$time": "2026-…"}`. A
-user's object that has this look is put into `{"$object": …}`. These names are the format of bundles: never changed.
+JSON's own types are unchanged. Any other value becomes an object with a single key that starts with `$`, such as
+`{"$time": "2026-…"}`. A user's object of that shape is wrapped in `{"$object": …}`. These keys are part of the bundle
+format and must never change.
 """
 
 from __future__ import annotations
@@ -30,10 +31,10 @@ from node.language.values import (
 )
 
 _LEFT_OUT: Final = {"$left_out": None}
-"""No bytes at all: another place has the value, or there is none yet."""
+"""Represents empty bytes: the value is stored elsewhere in the recording, or does not exist yet."""
 _NUMBERS: Final = {"nan": math.nan, "inf": math.inf, "-inf": -math.inf}
 _INT_RANGE: Final = range(-(2**63), 2**64)
-_ENCODED_MAX: Final = 4  # within each other: each is written and read once more as a whole
+_ENCODED_MAX: Final = 4  # nesting depth; each level converts its whole content again
 _encoded: Final = ContextVar("encoded", default=0)
 
 _unpack: Final = msgspec.msgpack.Decoder().decode
@@ -43,7 +44,7 @@ _print: Final = msgspec.json.Encoder().encode
 
 
 def encoded_to_json(encoded: bytes) -> Any:
-    """An encoded value as what `json` writes. Raises CodecError."""
+    """Convert an encoded value to JSON-serializable data. Raises `CodecError`."""
     if not encoded:
         return _LEFT_OUT
     try:
@@ -52,12 +53,15 @@ def encoded_to_json(encoded: bytes) -> Any:
         if b'"$' not in text and _pack(_parse(text)) == encoded:
             return plain
     except (msgspec.MsgspecError, TypeError, ValueError):
-        pass  # it has more than JSON has
+        pass  # it has types that JSON lacks
     return value_to_json(codec.decode(encoded))
 
 
 def json_to_encoded(plain: Any) -> bytes:
-    """The way back; `plain` is used up. Raises CodecError, also beyond the codec's depth and size."""
+    """Convert JSON data to an encoded value, modifying `plain` in place.
+
+    Raises `CodecError`, including when the codec's depth or size limit is exceeded.
+    """
     if type(plain) in (dict, list) and b'"$' in _print(plain):
         if plain == _LEFT_OUT:
             return b""
@@ -66,7 +70,7 @@ def json_to_encoded(plain: Any) -> bytes:
 
 
 def value_to_json(value: Value) -> Any:
-    """The same of one that is decoded. Raises CodecError."""
+    """Convert a decoded value to JSON-serializable data. Raises `CodecError`."""
     kind = type(value)
     if kind is dict:
         fields = {}
@@ -89,7 +93,7 @@ def value_to_json(value: Value) -> Any:
 
 
 def json_to_value(plain: Any) -> Value:
-    """The way back. `plain` is used up: a copy would double the memory. Raises CodecError."""
+    """Convert JSON data to a value in place, because a copy would double the memory. Raises `CodecError`."""
     if type(plain) is list:
         return _read_within(plain, enumerate(plain))
     if type(plain) is not dict:
@@ -137,7 +141,7 @@ def _tag_of(fields: dict[str, Any]) -> str | None:
 
 
 def _write_bytes(value: Bytes) -> dict[str, Any]:
-    """As a text where they are one: a person has to be able to read them."""
+    """Write bytes as text if they are valid UTF-8, so that a user can read them, and otherwise as base64."""
     try:
         data = {"text": value.data.decode()}
     except UnicodeDecodeError:
@@ -170,9 +174,8 @@ def _read_typed(kind: type, plain: Any) -> Any:
 
 _WRITERS: Final[dict[type, Callable[[Any], Any]]] = {
     Bytes: _write_bytes,
-    bytes: lambda encoded: {
-        "$encoded": _within_encoded(encoded_to_json, encoded)
-    },  # in what the engine has made
+    # occurs in engine-made values
+    bytes: lambda encoded: {"$encoded": _within_encoded(encoded_to_json, encoded)},
     datetime: lambda moment: {"$time": moment.isoformat()},
     Int64: lambda number: {"$int64": int(number)},
     JsonNumber: lambda number: {"$json_number": number.text},

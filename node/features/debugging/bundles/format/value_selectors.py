@@ -1,4 +1,4 @@
-"""How people name the values that a bundle is to have: `node.order.total`, `inputs.rows[2]`, `*`. Pure."""
+"""Parses the names that select a bundle's real values: `node.order.total`, `inputs.rows[2]`, `*`. Pure."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from typing import Final
 from node.errors import RequestInvalid
 
 names_max: Final = 50
-"""Of values for one bundle."""
+"""The most selectors for one bundle."""
 name_chars_max: Final = 180
-"""A record of the audit log has room for it."""
+"""The length limit of a selector, chosen so that it fits into an audit log record."""
 
 ALL: Final = "*"
 Path = tuple[str | int, ...]
-"""`node` or `inputs`, and then fields and places."""
+"""A parsed selector: `node` or `inputs`, followed by fields and indexes."""
 
 _QUOTED: Final = r"""(?:"(?:[^"\\]|\\.)*"|'[^']*')"""
 _ONE: Final = re.compile(rf"(?:\[{_QUOTED}\]|[^,])+")
@@ -26,7 +26,9 @@ _PLAIN: Final = re.compile(r"[\w-]+")
 
 
 def parse_selectors(text: str) -> tuple[str, ...]:
-    """Of a list with commas, each once; `*` stands alone. Raises RequestInvalid."""
+    """Split and validate a comma-separated list, dropping duplicates. `*` replaces all others. Raises
+    `RequestInvalid`.
+    """
     if len(text) > names_max * name_chars_max:
         raise _invalid(f"may have {names_max} names of {name_chars_max} characters (names_max)")
     names = tuple(dict.fromkeys(filter(None, map(str.strip, _ONE.findall(text)))))
@@ -39,7 +41,7 @@ def parse_selectors(text: str) -> tuple[str, ...]:
 
 
 def parse_selector(name: str) -> Path:
-    """Raises RequestInvalid."""
+    """Parse one selector into a path. Raises `RequestInvalid`."""
     if len(name) > name_chars_max:
         raise _invalid(f"has a name of over {name_chars_max} characters (name_chars_max)")
     found = _ROOT.match(name)
@@ -56,7 +58,7 @@ def parse_selector(name: str) -> Path:
 
 
 def format_selector(path: Iterable[str | int]) -> str:
-    """The other way."""
+    """Format a path as a selector."""
     parts = [
         f".{each}" if isinstance(each, str) and _PLAIN.fullmatch(each) else f"[{json.dumps(each)}]"
         for each in path

@@ -1,6 +1,6 @@
-"""Every text and all bytes that a recording can hold: what each is, and the one walk over them. Pure.
+"""Categorizes every string and bytes field of a recording, and provides a visitor over them. Pure.
 
-It is a list of what may stay. A field that is not in it counts as somebody's text or value, and a test names it.
+`FIELDS` is an allowlist. A field that is not listed is treated as user data, and a test reports it.
 """
 
 from __future__ import annotations
@@ -29,29 +29,29 @@ T = TypeVar("T")
 
 
 class FieldContent(Enum):
-    """What a field has."""
+    """The kind of data that a field holds."""
 
     OURS = auto()  # made by the engine, or copied from the definition: ids, steps, statuses, times
-    KEYS = auto()  # about keys, subjects and what lies elsewhere: it is in no bundle
+    KEYS = auto()  # keys, data subjects and external references; never exported
     VALUE = auto()
-    INPUTS = auto()  # the value of all of them
-    RESULTS = auto()  # values by the number or the id of their step
+    INPUTS = auto()  # all inputs, as one value
+    RESULTS = auto()  # values by step number or step ID
     RESULT = auto()  # the value of the step that its struct names
     ITEM = auto()  # `{item, index, outer}`
-    STATE = auto()  # what steps share
-    DIGEST = auto()  # of values
-    TEXT = auto()  # somebody's: a person, a host, a key
-    NAME = auto()  # the same, unless the definition has it
-    TAGS = auto()  # a TEXT by its NAME
+    STATE = auto()  # the shared state
+    DIGEST = auto()  # a hash of values
+    TEXT = auto()  # user data, such as a person, host or key
+    NAME = auto()  # like TEXT, unless the definition contains it
+    TAGS = auto()  # TEXT values with NAME keys
     POLICY_KEYS = auto()  # TEXT values by key expression, which is copied from the definition
-    PORT = auto()  # a TEXT, unless it is one
-    CODE = auto()  # of an error, or its type
-    ERROR = auto()  # its text; a reason
-    BEGINNING = auto()  # of an item
+    PORT = auto()  # like TEXT, unless it is a known port
+    CODE = auto()  # an error code or type
+    ERROR = auto()  # an error message or a reason
+    BEGINNING = auto()  # the preview of a loop item
     RECORD = auto()  # an encoded execution
     USAGE = auto()  # encoded
-    TOLD = auto()  # the text of an entry, by its kind
-    ANSWER = auto()  # of `outside`, by what was asked
+    TOLD = auto()  # a journal entry's text; depends on the entry's kind
+    ANSWER = auto()  # a response from `outside`; depends on the request
 
 
 _SCOPE: Final = {
@@ -201,7 +201,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
         FieldContent.VALUE: "text",
     },
 }
-"""By the name of the struct. The keys of a `dict` of values are names."""
+"""The content of each field, by struct name. The keys of a `dict` of values are treated as names."""
 
 OPERATION_FIELDS: Final[dict[str, FieldContent]] = {
     **dict.fromkeys(
@@ -214,7 +214,7 @@ OPERATION_FIELDS: Final[dict[str, FieldContent]] = {
     "choice": FieldContent.PORT,
     "reason": FieldContent.ERROR,
 }
-"""The same of what an entry says of an operation. Any other is TEXT."""
+"""The content of each field of an operation's journal entry. Any other field is `TEXT`."""
 
 _TEXT_OF_ENTRY: Final[dict[int, FieldContent]] = {
     **dict.fromkeys((EntryKind.ACCEPTED, EntryKind.FINISHED), FieldContent.OURS),
@@ -235,32 +235,34 @@ _BINARY_CONTENTS: Final = frozenset(
 
 
 class RecordingVisitor:
-    """Gives a source anew, with what `value`, `result`, `text` and `thing` make of its parts. Here they change nothing.
+    """Copies a source, passing its parts through the hooks `value`, `result`, `text` and `struct`.
 
-    While it goes, `plan` and `payload` are those of then, and `at` is the time of the move."""
+    The default hooks change nothing. During a visit, `plan` and `payload` are the definition in effect at the current
+    move, and `at` is the time of that move.
+    """
 
     plan: ControlPlan
     payload: bytes
     at: float
 
     def value(self, content: FieldContent, encoded: bytes) -> bytes:
-        """Never an empty one, which stands for none. Also a DIGEST."""
+        """Transform an encoded value or a digest. It is never empty, since empty bytes mean no value."""
         return encoded
 
     def result(self, step: str, encoded: bytes) -> bytes:
-        """`step` "": it cannot be told."""
+        """Transform a step's result. `step` is "" if the step is unknown."""
         return self.value(FieldContent.VALUE, encoded)
 
     def text(self, content: FieldContent, text: str) -> str:
-        """Never an empty one."""
+        """Transform a string, which is never empty."""
         return text
 
     def struct(self, struct: Any) -> Any:
-        """Any struct, after its fields."""
+        """Transform a struct after its fields have been visited."""
         return struct
 
     def source(self, source: RecordingSource) -> RecordingSource:
-        """It has one part, with the moves up to its record."""
+        """Return a transformed copy of the source. It has one part, with the moves up to its record."""
         record = decode_execution(source.record)
         self.plan, self.payload = decode_control(source.control), source.payload
         self._resolved = {
@@ -281,7 +283,7 @@ class RecordingVisitor:
         return RecordingSource(encoded, source.control, source.payload, parts)
 
     def visit(self, struct: T) -> T:
-        """A struct."""
+        """Return a struct with its fields, and then itself, transformed."""
         kind: Any = type(struct)
         changed = {}
         for name, mapper in _mappers(kind):
@@ -291,7 +293,7 @@ class RecordingVisitor:
         return made
 
     def step_id(self, step: int) -> str:
-        """By the definition of then; "" if a runner has made the number up."""
+        """Return the step's ID in the current definition, or "" if a runner reported an invalid number."""
         return self.plan.step_ids[step] if 0 <= step < len(self.plan.step_ids) else ""
 
     def _leaves(self, content: FieldContent, found: Any) -> Any:
@@ -382,7 +384,7 @@ def _for_text(content: FieldContent) -> FieldContent:
 
 
 Mapper = Callable[[RecordingVisitor, Any, Any], Any]
-"""(walk, what a field has, its struct) -> what it is to have."""
+"""A function from (visitor, field value, owning struct) to the new field value."""
 _SPECIAL: Final[dict[FieldContent, Mapper]] = {
     FieldContent.KEYS: lambda *_: None,
     FieldContent.RESULTS: RecordingVisitor._results,
@@ -416,7 +418,7 @@ def _mappers(kind: type[Struct]) -> list[tuple[str, Mapper]]:
 
 
 def fields_of_recordings() -> Iterator[tuple[type[Struct], str, FieldContent | None]]:
-    """Each field with texts or bytes, and what the list says of it."""
+    """Yield each field that can hold strings or bytes, with its entry in `FIELDS`."""
     waiting, seen = [Execution, *_parts(AnyMove), *_parts(_commands())], set()
     while waiting:
         kind = waiting.pop()
@@ -449,7 +451,7 @@ def _hints(kind: type[Struct]) -> dict[str, Any]:
 
 
 def _parts(hint: Any) -> Iterator[Any]:
-    """The types that one is made of."""
+    """Yield the types that a type hint is composed of."""
     origin = get_origin(hint)
     if origin is Annotated:
         yield from _parts(get_args(hint)[0])

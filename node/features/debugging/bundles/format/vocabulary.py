@@ -1,4 +1,4 @@
-"""The words that tell nothing of an execution, as the language or its definition has them anyway. Pure."""
+"""The strings that need no redaction, because the language or the definition already contains them. Pure."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ FIELDS: Final = frozenset(
     version warning window window_s workflow_id zipped accumulator counter context_vars cache $state $indexes
     """.split()  # noqa: SIM905
 )
-"""Of what built-in steps and the run rule make."""
+"""The field names in values that built-in steps and the run rule produce."""
 
 CODES: Final = frozenset(
     """
@@ -48,7 +48,7 @@ CODES: Final = frozenset(
         if isinstance(kind, type) and issubclass(kind, Exception)
     ]
 )
-"""And types of errors. Any other may be made of a value."""
+"""The known error codes and types. Any other may be derived from a value."""
 
 _PORTS: Final = ("true", "false", "default", "timeout", "received", "approved", "rejected")
 _RATES: Final = ("max_requests", "per_duration", "requests_per_second")
@@ -62,18 +62,18 @@ _WORDS: Final = (
 
 
 class PublicVocabulary:
-    """Of all definitions of one bundle."""
+    """The public strings of all definitions in one bundle."""
 
     def __init__(self) -> None:
         self.names: set[str] = {*FIELDS, "default", REGION_WAIT_METER}
         self.ports: set[str] = set(_PORTS)
         self.steps: set[str] = set()
         self.phrases: set[str] = set()
-        """That policies look for in errors."""
+        """The phrases that retry policies search for in error messages."""
         self._fixed: dict[bytes, set[str]] = {}
 
     def add(self, plan: ControlPlan, payload: bytes) -> None:
-        """`payload` b"": it is not kept any more."""
+        """Add the strings of a definition. `payload` is empty if the definition is no longer stored."""
         if plan.hash in self._fixed:
             return
         self.steps.update(plan.step_ids)
@@ -96,7 +96,7 @@ class PublicVocabulary:
         }
 
     def has_fixed_times(self, plan: ControlPlan, step: str) -> bool:
-        """Does the definition say how long this step waits, whatever the values are?"""
+        """Return whether the definition fixes how long the step waits, independently of any value."""
         return step in self._fixed[plan.hash]
 
     def _add_texts(self, definition: Any) -> None:

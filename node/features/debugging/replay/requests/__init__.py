@@ -1,7 +1,7 @@
-"""What a step asks of the world, computed from its definition and its values: questions are not stored.
+"""Computes the external request that a step makes from its definition and values, since requests are not stored.
 
-A recorded answer counts only for the question that it was given to. Nothing here does I/O, needs an event loop, or
-calls a function of the user's.
+A recorded response is valid only for the same request. Start with `step_request.py` and `builder.py`. Nothing here does
+I/O, needs an event loop or calls a user's function.
 """
 
 from __future__ import annotations

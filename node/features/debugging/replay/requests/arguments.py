@@ -1,4 +1,4 @@
-"""The question of a Python function, or of a package's step: what it would be called with."""
+"""Builds the request of a Python or package step: the arguments that it would be called with."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from node.language.values import Value, from_json
 def call_arguments(
     parameters: StepParameters | None, inputs: Sequence[Value], data: Mapping[str, Value], *, is_of_task: bool
 ) -> dict[str, Value]:
-    """`input`, `others` (the inputs behind the first) and `args`: only what the function can see, with its defaults.
+    """Return the `input`, `others` (further inputs) and `args` that the function can see, including defaults.
 
-    One that takes `ctx` can see everything. So can, for all that is known, one whose code is not here: `takes` None.
-    `is_of_task`: `data` are the `args` of a `task`, among which nothing is for people and editors.
+    A function that takes `ctx` sees everything. The same is assumed if its code is missing (`parameters` is None).
+    `is_of_task` means that `data` is the `args` of a `task` step, which has no display-only fields.
     """
     if parameters is None:
         args = dict(data) if is_of_task else without_editor_fields({}, data)
@@ -40,7 +40,9 @@ def call_arguments(
 def _visible_inputs(
     parameters: StepParameters, inputs: Sequence[Value], args: dict[str, Value]
 ) -> Sequence[Value]:
-    """Where no edge leads, the field that stands in for one is the input. It is taken out of `args`."""
+    """Return the inputs that the function receives. Without an edge, its input field is moved out of `args`
+    instead.
+    """
     if parameters.input_field in args and not (inputs and parameters.others):
         value = args.pop(parameters.input_field)
         if not inputs:

@@ -1,4 +1,4 @@
-"""Which steps ask, and the question of each."""
+"""Determines which steps make external requests, and builds the request of each."""
 
 from __future__ import annotations
 
@@ -19,9 +19,10 @@ from node.language.values import Value, from_json
 
 
 def has_external_effect(plan: Plan, step: StepPlan) -> bool:
-    """Whether it reads, writes or waits for something outside, so that a replay must not run it.
+    """Return whether the step reads, writes or waits for something external, so that a replay must not run it.
 
-    `policy.effect` can make a function one that does, and none that does not."""
+    `policy.effect` can give a function an effect, but cannot remove one.
+    """
     step_type = step.step_type
     if step_type is None:
         return True
@@ -33,8 +34,10 @@ def has_external_effect(plan: Plan, step: StepPlan) -> bool:
 def build_step_request(
     plan: Plan, step: StepPlan, inputs: Sequence[Value], state: RunState, services: Services
 ) -> ExternalStepRequest:
-    """Of a step that `asks`, or of any Python function. `state` is not changed. Of `services` the settings, the clock,
-    secrets and links are used: see `lent`."""
+    """Return the request of a step with an external effect, or of any Python function. `state` is not modified.
+
+    Only the settings, clock, secrets and signed links of `services` are used (see `replay_services`).
+    """
     function = python_name(step.step, plan.level)
     try:
         if function:
@@ -46,7 +49,7 @@ def build_step_request(
         failure = StepFailed("a value is too deeply nested", code="too_deep", retryable=False)
     except MemoryError:
         raise
-    except Exception as error:  # as the walk over the steps tells it
+    except Exception as error:  # same message as in the engine's step loop
         text = f"internal error in step type {step.type}: {type(error).__name__}: {error}"
         failure = StepFailed(text, code="internal")
     return ExternalStepRequest(function or step.type, "answer", failure=failure.with_traceback(None))

@@ -1,7 +1,7 @@
-"""The questions of the built-in types that wait, and of `analytics`.
+"""Builds the requests of the built-in step types that wait.
 
-Each is made of the step's filled data and of what its own `wait` has made of that. A name that a step has only from its
-id is no part of one: renaming changes nothing.
+Each is derived from the step's rendered data and the result of its own `wait`. Names derived only from the step ID are
+excluded, so renaming a step does not change its request.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def _delay(data: Data, wait: Suspend | None) -> ExternalStepRequest:
     if wait is not None and wait.until is not None:
         try:
             until: Value = time_rfc3339(datetime.fromtimestamp(wait.until, UTC))
-        except (OverflowError, ValueError):  # at an end of the calendar
+        except (OverflowError, ValueError):  # outside the range of `datetime`
             until = wait.until
         return ExternalStepRequest("delay", "time", options={"until": until})
     return ExternalStepRequest("delay", "time", options={"duration_s": wait.duration_s if wait else 0.0})
@@ -43,7 +43,7 @@ def _signal(data: Data, wait: Suspend | None) -> ExternalStepRequest:
 
 
 def _approval(data: Data, wait: Suspend | None) -> ExternalStepRequest:
-    """Whoever is shown something else may decide otherwise, and so may somebody else."""
+    """Build an approval's request. Its content and approvers are included, as either can change the decision."""
     assert wait is not None
     deciders, escalate = approver_requirements_of(data), data.get("escalate")
     content = _without_none(
@@ -109,4 +109,4 @@ WAITS: Final[Mapping[str, Callable[[Data, Suspend | None], ExternalStepRequest]]
     }
 )
 LOOPS: Final = frozenset({"for_each", "while_loop"})
-"""They wait for their own rounds, and ask nothing."""
+"""The step types that wait only for their own rounds and make no request."""

@@ -1,4 +1,4 @@
-"""The question of an `http` step: it is run, with a client that only notes the request."""
+"""Builds the request of an `http` step by running it with a client that only captures the request."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ NOT_COMPARED: Final = frozenset(
     {"idempotency-key", "x-idempotency-key", "traceparent", "tracestate", "baggage", "b3"}
     | {f"x-b3-{name}" for name in ("traceid", "spanid", "parentspanid", "sampled", "flags")}
 )
-"""Headers that name an attempt, and say nothing of what is wanted."""
+"""Headers that identify an attempt and do not affect the meaning of the request."""
 _BASE: Final = "https://client.invalid/base"
-"""In the place of an address that nodes alone know."""
+"""The placeholder for a base URL that only nodes know."""
 _CLIENT: Final = NamedClient(_BASE)
 _PORTS: Final = {"http": ":80", "https": ":443"}
 _ORIGIN: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[^/?#]*")
@@ -45,7 +45,7 @@ async def _capture(request: HttpRequest) -> NoReturn:
 
 
 def _capture_request(run: Callable[..., Any], step: Step, state: RunState, services: Services) -> HttpRequest:
-    """Nothing before the request waits, so no loop is needed."""
+    """Run the step until it sends its request. Nothing suspends before that, so no event loop is needed."""
     try:
         run(step, (), state, services).send(None)
     except _Captured as captured:
@@ -54,22 +54,22 @@ def _capture_request(run: Callable[..., Any], step: Step, state: RunState, servi
 
 
 def level1_request(step: Step, state: RunState, settings: Settings) -> dict[str, Value]:
-    """Raises StepFailed."""
+    """Return the request of an `http` step in language version 1. Raises `StepFailed`."""
     own = RunState()
     own.http_calls = state.http_calls
     request = _capture_request(level1.run_http, step, own, Services(settings, http=_capture))
-    return {"language": 1.0, **_describe_request(request)}  # which reads a response in its own way
+    return {"language": 1.0, **_describe_request(request)}  # version 1 parses responses differently
 
 
 def level2_request(
     step: Step, rendered: RenderedStepData, settings: Settings
 ) -> tuple[dict[str, Value], float]:
-    """With its timeout. Raises StepFailed."""
+    """Return the request and timeout of an `http` step in language version 2. Raises `StepFailed`."""
     data, clients = dict(rendered.data), {}
     url, client = str(data["url"]), data.get("client")
-    base = ""  # what stands for `_BASE` in the question
+    base = ""  # replaces `_BASE` in the result
     if client is not None:
-        origin = _ORIGIN.match(url.lstrip())  # as a link to the next page is: its base is a part of it
+        origin = _ORIGIN.match(url.lstrip())  # an absolute URL, such as a next-page link, has its own base
         clients[client] = _CLIENT if origin is None or SECRET_PREFIX in origin[0] else NamedClient(origin[0])
     beginning = _BEGINNING.match(url)
     if beginning is not None and SECRET_PREFIX in beginning[0] and (client is None or "//" in beginning[0]):
@@ -89,7 +89,7 @@ def level2_request(
 
 
 def _describe_request(request: HttpRequest) -> dict[str, Value]:
-    """As its server gets it, in values."""
+    """Return the request as its server would receive it, converted to values."""
     parts = uris.split(request.url)
     scheme = (parts.scheme or "").lower()
     user, at, host = (parts.authority or "").rpartition("@")
@@ -116,7 +116,7 @@ def _statuses(given: Value) -> list[str]:
 
 
 def _fields(text: str) -> dict[str, Value]:
-    """Of a query or a form. A name without `=` has null."""
+    """Parse a query string or form. A name without `=` gets null."""
     pairs = [pair.partition("=") for pair in text.split("&") if pair]
     return _by_name([(_unescaped(name), _unescaped(value) if sign else None) for name, sign, value in pairs])
 
@@ -126,7 +126,7 @@ def _unescaped(text: str) -> str:
 
 
 def _by_name(pairs: Iterable[tuple[str, Value]]) -> dict[str, Value]:
-    """A name that comes several times has an array."""
+    """Group pairs by name. A repeated name gets an array."""
     found: dict[str, list[Value]] = {}
     for name, value in pairs:
         found.setdefault(name, []).append(value)
@@ -134,7 +134,7 @@ def _by_name(pairs: Iterable[tuple[str, Value]]) -> dict[str, Value]:
 
 
 def _body(body: bytes, content_type: str) -> tuple[Value, str]:
-    """Its value, and its type without a boundary."""
+    """Return the body's value, and its content type without the boundary."""
     boundary = _BOUNDARY.fullmatch(content_type)
     if boundary is not None:
         parts = (b"\r\n" + body).split(b"\r\n--" + boundary[1].encode())[1:-1]
@@ -166,5 +166,5 @@ def _content(content: bytes, content_type: str) -> Value:
         try:
             return decode_whole(text)
         except (ValueError, RecursionError):
-            return Bytes(content)  # as a text it would be taken for the JSON of that text
+            return Bytes(content)  # a string would be mistaken for a valid JSON string
     return text

@@ -1,4 +1,4 @@
-"""What a replay lends to steps in the place of what only nodes have: their settings, secrets, and links."""
+"""Replacements for the services that only nodes have: settings, secrets and signed links."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ PERMISSIVE_SETTINGS: Final = Settings(
     allow_cloud_metadata=True,
     max_http_calls_per_exec=0,
 )
-"""For steps whose requests are only noted. What a node has refused is in the recording, as a failure."""
+"""The settings for steps whose requests are only captured. A request that a node rejected is recorded as a failure."""
 SECRET_PREFIX: Final = "[secret "  # noqa: S105
 PLACEHOLDER_BASE_URL: Final = "https://node.invalid"
-"""Of a link that opens nothing."""
+"""The base URL of a signed link that does not work."""
 _BASE_CHARS_MAX: Final = 2000
 _SIGNATURE_CHARS: Final = 32
 
 
 class PlaceholderSecrets(SampleSecrets):
-    """Each is `[secret NAME]`, as a runner leaves it in a result."""
+    """Returns each secret as `[secret NAME]`, the form in which a runner masks it in results."""
 
     def __missing__(self, name: str) -> str:
         return f"{SECRET_PREFIX}{name}]"
@@ -50,19 +50,20 @@ def replay_services(
     link: SignedLinkFactory | None = None,
     settings: Settings = PERMISSIVE_SETTINGS,
 ) -> Services:
-    """For all steps of a replay, and for the questions of both definitions. It has no HTTP client."""
+    """Return the services for running steps and building requests in a replay. They include no HTTP client."""
     return Services(settings, now, sleep=_no_sleep, secrets=_SECRETS, link=link)
 
 
 async def _no_sleep(seconds: float) -> None:
-    """The `retry` of level 1 waits by itself, and its result does not depend on that."""
+    """Skip a sleep. The `retry` step of language version 1 sleeps, but its result does not depend on that."""
 
 
 class ReplaySignedLinks:
-    """`link(…)` in the replay of one execution, which has not the key that signs them.
+    """Implements `link(…)` for one replayed execution, without the signing key.
 
-    A link that stands in a recorded value is given again, so what is computed of it comes out the same. Any other is
-    of the same form, and opens nothing. `recorded`: encoded values; they are gone through when a link is first made.
+    A link that occurs in a recorded value is reused, so that values derived from it are unchanged. Any other link has
+    the same form but does not work. `recorded` returns the encoded values, which are scanned when the first link is
+    created.
     """
 
     def __init__(self, execution_id: str, recorded: Callable[[], Iterable[bytes]] = tuple) -> None:
@@ -72,7 +73,7 @@ class ReplaySignedLinks:
     def of(
         self, plan: Plan, step: int, path: tuple[int, ...], old_ids: Mapping[str, str] | None = None
     ) -> SignedLinkFactory:
-        """For the step of this index in the round `path`. `old_ids`: of renamed steps, by their new ones."""
+        """Return the `link` function of a step in the round `path`. `old_ids` maps new step IDs to old ones."""
 
         def link(name: str, to: str = "", /) -> str:
             approvals = LinkedApprovals(plan)
@@ -95,7 +96,7 @@ class ReplaySignedLinks:
 
     @cached_property
     def _known(self) -> dict[str, str]:
-        """By their paths without the proof."""
+        """The recorded links, by their path without the signature."""
         execution_id = self._unsigned.execution_id.encode("utf-8", "replace")
         escaped, begin = (
             PATH.replace("/", "%2F").encode(),
@@ -116,6 +117,6 @@ class ReplaySignedLinks:
 
 
 def _old_signal(name: str, old_ids: Mapping[str, str]) -> str:
-    """An approval without a name of its own waits for `approval:<its id>`."""
+    """Return a signal's recorded name. An unnamed approval waits for `approval:<step ID>`, which a rename changes."""
     kind, _, id = name.partition(":")
     return f"{kind}:{old_ids[id]}" if kind == "approval" and id in old_ids else name

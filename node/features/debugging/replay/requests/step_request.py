@@ -1,4 +1,4 @@
-"""A question, and whether the answer to one holds for another. Pure."""
+"""A step's external request, and whether the response to one request is valid for another. Pure."""
 
 from __future__ import annotations
 
@@ -13,34 +13,34 @@ from node.language.errors import StepFailed
 from node.language.values import Value
 
 ResponseKind = Literal[
-    "answer",  # of the recording: a response, a function's result, what the cache held
-    "signal",  # one of that name, or the end of its time
+    "answer",  # from the recording: an HTTP response, function result or cached value
+    "signal",  # a signal of that name, or a timeout
     "child",
-    "time",  # it only waits: any question can go on
+    "time",  # the step only waits, so it can continue with any request
 ]
 _NOTHING: Final[Mapping[str, Value]] = MappingProxyType({})
 PACKAGE: Final = "package"
-"""In `beside`. It counts where both questions have it: a stand-in for a package's step does not know its pin."""
+"""The key of the package pin in `options`. It is compared only if both requests have it, since a stub has no pin."""
 
 
 class ExternalStepRequest(NamedTuple):
-    """Of one step, in one round."""
+    """The request of one step in one round."""
 
     type: str
-    """Of the step; of a `task`, its function."""
+    """The step type, or the function name for a `task` step."""
     needs: ResponseKind
     content: Mapping[str, Value] = _NOTHING
-    """All that an answer depends on."""
+    """Everything that the response depends on."""
     options: Mapping[str, Value] = _NOTHING
-    """Worth telling when it changes, though the answer holds: how long a step waits."""
+    """Settings whose changes are reported but leave the response valid, such as how long a step waits."""
     failure: StepFailed | None = None
-    """The step does not get as far as asking: this is its result."""
+    """The step's error, if it fails before making the request."""
     timeout_s: float | None = None
-    """Of a request. It counts only where it would have decided."""
+    """The HTTP timeout. A change matters only if it would have changed the outcome."""
 
 
 class RequestComparison(NamedTuple):
-    """`answer_holds` is true beside `fields` where only what stands `beside` the questions differs."""
+    """The differences between two requests. The response is still valid if only their `options` differ."""
 
     is_response_valid: bool
     fields: tuple[FieldDifference, ...] = ()
@@ -54,9 +54,10 @@ _SAME: Final = RequestComparison(True)
 def compare_requests(
     old: ExternalStepRequest, new: ExternalStepRequest, renamed: Mapping[str, str] | None = None
 ) -> RequestComparison:
-    """Two that fail before they ask are the same if they fail alike.
+    """Compare two requests. Steps that fail before making a request are equal if their errors are.
 
-    `renamed`: as for `differences`. It does not count for a request: all of that is sent."""
+    `renamed` works as in `diff_values`. It is ignored for HTTP requests, because all their content is sent.
+    """
     if old.type != new.type:
         return RequestComparison(False, (FieldDifference(place="type", was=old.type, would_be=new.type),))
     if old.failure is not None or new.failure is not None:
@@ -77,7 +78,7 @@ def compare_requests(
 
 
 def _comparable_content(request: ExternalStepRequest) -> dict[str, Value]:
-    """What an author has named is no result of a built-in step, whatever the names."""
+    """Wrap author-defined objects, so that their field names are never mistaken for a built-in step's result."""
     return {
         name: AuthoredObject(value)
         if name in ("args", "inputs", "params", "show") and type(value) is dict

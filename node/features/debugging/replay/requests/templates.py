@@ -1,7 +1,7 @@
-"""The data of a step with its templates filled in, as the step itself would, but without the values of secrets.
+"""Renders the templates in a step's data as the step would, but without secret values.
 
-A secret's name stands in for it. Where an expression needs more, as `parse_json(secrets.key).id` does, a digest of the
-expression and of what else it can read stands in for its value.
+A secret is replaced by its name. If an expression needs the real value, as `parse_json(secrets.key).id` does, its
+result is replaced by a digest of the expression and its other inputs.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ _FILLS_OPEN: Final = with_templates(_ITS_DATA, _OPEN).run
 
 
 class RenderedStepData(NamedTuple):
-    """`unknown`: fields that are no text and that a secret gives, such as all `headers`. They are not in `data`."""
+    """A step's rendered data.
+
+    `unknown` holds non-string fields that come from a secret, such as the whole of `headers`. They are not in `data`.
+    """
 
     data: Mapping[str, Any]
     unknown: Mapping[str, Value]
@@ -43,7 +46,7 @@ class RenderedStepData(NamedTuple):
 def render_step_data(
     step: Step, inputs: Sequence[Value], state: RunState, services: Services, code: Collection[str] = ()
 ) -> RenderedStepData:
-    """`code`: the fields of its function that take no templates. Raises StepFailed."""
+    """Render a step's data. `code` names the function's fields that take no templates. Raises `StepFailed`."""
     data = step.data
     if not isinstance(data, StepData) or data.template is None:
         return RenderedStepData(data or {}, {})
@@ -97,7 +100,7 @@ def _value(expression: CompiledExpression, scope: ExpressionScope) -> Value:
         if not expression.secrets:
             raise
     text, end, parts, read = expression.text, 0, [], []
-    for step_id, start, stop in references_in(text):  # by what they give, not by their ids
+    for step_id, start, stop in references_in(text):  # hash the steps' results, not their IDs
         parts.append(text[end:start])
         read.append(scope.nodes.get(step_id))
         end = stop

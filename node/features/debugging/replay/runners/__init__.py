@@ -1,5 +1,5 @@
-"""The processes in which replays run: they have the user's code, and neither a network nor a token.
+"""The processes that run replays. They load the user's code, but have no network access and no token.
 
-`runner.py` is one of them as its starter sees it, and `crew.py` as many as there is work for. Inside, `serving.py`
-takes the jobs, `isolation.py` shuts the process in, and `calls.py` knows which step has tried to get out.
+Start with `runner.py`, the parent's handle for one process. `pool.py` starts as many as the work needs. Inside a
+process, `serving.py` runs the jobs, `isolation.py` blocks side effects, and `call_tracker.py` attributes them to steps.
 """

@@ -1,4 +1,4 @@
-"""Which of the user's functions runs, so that what it tries is told with its step, also if it catches the refusal."""
+"""Tracks which user function is running, to attribute a side effect to its step even if it catches the error."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ _running: ContextVar[ReplayRunnerStatus] = ContextVar("running")
 
 
 class EffectDenied(BaseException):
-    """No `Exception`: a client that would wait and try again is stopped at once."""
+    """Raised for a blocked side effect. It is not an `Exception`, so that clients do not catch it and retry."""
 
 
 class _LoggingAttempt:
-    """An attempt whose log, with the traceback of a function that fails, goes where its prints go."""
+    """Wraps an attempt so that its log, including tracebacks, goes to stderr."""
 
     def __init__(self, attempt: CurrentAttempt) -> None:
         self._attempt = attempt
@@ -42,23 +42,22 @@ class _LoggingAttempt:
 
 
 class CallTracker:
-    """Of this process. The only one that writes its note."""
+    """Tracks the function calls of this process. It is the only writer of the shared status."""
 
     def __init__(self, status_descriptor: int) -> None:
         self._descriptor = status_descriptor
         self._idle_status = ReplayRunnerStatus()
-        self._latest: ReplayRunnerStatus | None = (
-            None  # threads that a function starts do not know whose they are
-        )
+        # used by threads that a function starts, which lack its context
+        self._latest: ReplayRunnerStatus | None = None
         self.denied: dict[tuple[str, str, tuple[int, ...]], str] = {}
-        """In the present replay: by execution, step and round, the first thing that each has tried."""
+        """The first effect that each step attempted in the current replay, by execution, step and round."""
         self.denied_outside = ""
-        """The last thing that was tried by no step, as by a module that is imported."""
+        """The last effect attempted outside any step, for example during an import."""
         self.prints_logs = True
-        """Else they go to the attempt, as a debugger wants."""
+        """Whether logs are printed. Otherwise they go to the attempt, which a debugger needs."""
 
     def start_replay(self, root: str = "", workflow_id: str = "", version: int | None = None) -> None:
-        """Another replay."""
+        """Reset the tracker for a new replay."""
         self._idle_status, self._latest, self.denied = (
             ReplayRunnerStatus(root, workflow_id, version),
             None,
@@ -67,11 +66,11 @@ class CallTracker:
         self._write(self._idle_status)
 
     def wrap_step_types(self, step_types: Mapping[str, StepType]) -> dict[str, StepType]:
-        """The same, but that a function fails once it has tried an effect."""
+        """Return the step types, wrapped so that a function fails if it attempts an effect."""
         return {name: replace(each, run=self._wrap(each)) for name, each in step_types.items()}
 
     def record_effect(self, effect: str) -> bool:
-        """Whether it is a step that has tried it."""
+        """Record an attempted effect, and return whether a step attempted it."""
         call = _running.get(self._latest)
         if call is None:
             self.denied_outside = effect
@@ -84,7 +83,7 @@ class CallTracker:
         return True
 
     def deny(self, effect: str) -> NoReturn:
-        """A module that is imported gets the error that it would expect, and may do without."""
+        """Block an effect. Outside a step this raises `PermissionError`, which an imported module may handle."""
         if self.record_effect(effect):
             raise EffectDenied(effect)
         raise PermissionError(errno.EPERM, f"in a replay nothing {effect}")

@@ -1,9 +1,10 @@
-"""How a process takes the network from itself, for good.
+"""Permanently removes network access from the current process.
 
-A network namespace leaves it nothing to reach. A filter of system calls holds what a namespace does not: Unix sockets
-that have a path, and other programs. The audit hook comes before both, and can say what was tried; where the kernel
-refuses the others it is alone, and native code gets past it. They are made for wrong declarations, not for hostile
-code: files can be read and written.
+A network namespace leaves nothing to connect to. A seccomp filter blocks what the namespace does not: Unix sockets with
+a path, and other programs. An audit hook runs before both, and can describe the attempt. If the kernel refuses the
+other two, only the hook remains, and native code can bypass it.
+
+These measures catch wrongly declared steps, not hostile code: files can still be read and written.
 """
 
 from __future__ import annotations
@@ -31,17 +32,18 @@ _name_chars_max: Final = 200
 
 
 def leave_network() -> bool:
-    """Whether the kernel has given this process a network of its own, in which not even the loopback is up. The process
-    has one thread yet."""
+    """Enter an empty network namespace, without even loopback, and return whether that succeeded.
+
+    The process must still be single-threaded.
+    """
     libc, uid, gid = ctypes.CDLL(None), os.geteuid(), os.getegid()
     if libc.unshare(_CLONE_NEWNET) == 0:
         return True
     if libc.unshare(_CLONE_NEWUSER | _CLONE_NEWNET) != 0:
         return False
     maps = {"setgroups": "deny", "uid_map": f"{uid} {uid} 1", "gid_map": f"{gid} {gid} 1"}
-    with contextlib.suppress(
-        OSError
-    ):  # AppArmor may refuse: the user is then called `nobody`, and is the same
+    # if AppArmor refuses, the same user just appears as `nobody`
+    with contextlib.suppress(OSError):
         for name, text in maps.items():
             with open(f"/proc/self/{name}", "wb", buffering=0) as file:
                 file.write(text.encode())
@@ -53,7 +55,7 @@ class _Program(ctypes.Structure):
 
 
 def filter_system_calls(on_connection: Callable[[str], object]) -> None:
-    """Of this thread and those that it starts, if the kernel can. The process has given up new privileges."""
+    """Install the seccomp filter for this thread and its future threads, if supported. Requires `no_new_privs`."""
     machine = os.uname().machine
     if machine not in MACHINES:
         return
@@ -66,7 +68,7 @@ def filter_system_calls(on_connection: Callable[[str], object]) -> None:
 
 
 def deny_effects(deny: Callable[[str], NoReturn]) -> None:
-    """From here on `deny` is called in the place of each, with what it is: `connects to 127.0.0.1:9`."""
+    """Call `deny` instead of each future side effect, with a description such as `connects to 127.0.0.1:9`."""
 
     def hook(event: str, arguments: tuple[Any, ...]) -> None:
         if event in _EFFECTS and (text := _EFFECTS[event](*arguments)):
@@ -79,10 +81,10 @@ def deny_effects(deny: Callable[[str], NoReturn]) -> None:
 
         return instead
 
-    # These look a name up before they tell the hook.
+    # These methods resolve the host name before they call the audit hook.
     for name, verb in (("connect", _CONNECTS), ("connect_ex", _CONNECTS), ("sendto", _SENDS)):
         setattr(socket.socket, name, denied(getattr(socket.socket, name), verb))
-    # `multiprocessing` starts its processes by this one, which tells no hook.
+    # `multiprocessing` starts processes through this function, which raises no audit event.
     _posixsubprocess.fork_exec = lambda *_: deny(_STARTS)
     sys.addaudithook(hook)
 
@@ -105,7 +107,7 @@ def _address(address: Any) -> str:
 
 
 def _describe_lookup(host: Any, port: Any = None, *_: Any) -> str:
-    """Clients ask so also about an address, right before they connect to it."""
+    """Describe a DNS lookup. Looking up an IP address and port counts as connecting, which clients do next."""
     if not port:
         return f"looks up {_text(host)}"
     try:
@@ -116,7 +118,7 @@ def _describe_lookup(host: Any, port: Any = None, *_: Any) -> str:
 
 
 def _describe_start(program: Any, *_: Any) -> str:
-    """Without its arguments, which may be secrets."""
+    """Describe a program start without its arguments, which may contain secrets."""
     return f"starts the program {_text(program)}"
 
 

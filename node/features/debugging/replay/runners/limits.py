@@ -1,19 +1,19 @@
-"""The bounds of the processes in which replays run."""
+"""Limits for the processes that run replays."""
 
 from __future__ import annotations
 
 from typing import Final
 
 replay_s_max: Final = 60.0
-"""Of one execution with its children, unless `replay --timeout` says more; then its process is killed."""
+"""The time for one execution and its children before the process is killed. `replay --timeout` overrides it."""
 start_s_max: Final = 120.0
-"""Of the start of a process, with the import of the user's modules."""
+"""The time for a process to start, including the import of the user's modules."""
 memory_bytes_max: Final = 2 * 1024**3
-"""That a process can write to, as much as a node's runner has; beyond it the step fails."""
+"""The writable memory of a process, the same as for a node's runner. A step that exceeds it fails."""
 open_files_max: Final = 1024
 answer_bytes_max: Final = 512 * 1024**2
-"""Of what a process says of one execution, with the replay's own recording."""
+"""The size of the response for one execution, including the replay's own recording."""
 ahead_max: Final = 256
-"""Executions that are begun while an earlier one is not told yet; then the others wait for it."""
+"""How many executions may start while an earlier one is unreported. Further ones wait for it."""
 effects_max: Final = 100
-"""Steps and rounds of one execution that are named for having tried an effect; the others are stopped, too."""
+"""The most attempted effects reported per execution, by step and round. Further ones are still blocked."""

@@ -1,4 +1,4 @@
-"""Between a process that replays and its starter: a `Setup` and its `Ready`, then questions, each with one answer."""
+"""Messages between a replay process and its parent: a setup handshake, then requests with one response each."""
 
 from __future__ import annotations
 
@@ -14,35 +14,35 @@ if TYPE_CHECKING:
     from node.coordinator.replay.source import RecordingSource
 
 Isolation = Literal["namespace", "audit_hook"]
-"""With a network namespace there is the hook, too."""
+"""How a process is isolated. `namespace` includes the audit hook."""
 
 STATUS_BYTES: Final = 8192
 
 
 class ReplayRunnerSetup(Struct, frozen=True, kw_only=True):
-    """What a process is started with."""
+    """The startup configuration of a replay process."""
 
     modules: tuple[str, ...] = ()
-    """With step types; the starter's folder is looked into first."""
+    """The user's modules that define step types. The parent's working directory is searched first."""
     own: tuple[str, ...] = ()
-    """Modules of ours for a `Call`, imported while the user's folder cannot hide them."""
+    """Internal modules for a `FunctionCallRequest`, imported before the user's directory can shadow them."""
 
 
 class ReplayRunnerReady(Struct, frozen=True):
-    """`problem`: why the modules cannot be used; the process then ends."""
+    """The response to the setup. If `problem` is set, the modules are unusable and the process exits."""
 
     isolation: Isolation
     problem: str = ""
 
 
 class DefinitionCheckRequest(Struct, frozen=True, tag=True):
-    """Gives `Checked`."""
+    """Checks whether a definition loads. The response is a `DefinitionCheckResult`."""
 
     workflow: bytes
 
 
 class DefinitionCheckResult(Struct, frozen=True):
-    """`error` is "" for a definition that may load: step types that only a cluster knows are taken on trust."""
+    """The result of a check. `error` is "" if the definition may load. Cluster-only step types are assumed valid."""
 
     workflow_id: str
     error: str = ""
@@ -50,54 +50,58 @@ class DefinitionCheckResult(Struct, frozen=True):
 
 
 class ReplayJob(Struct, frozen=True, tag=True, kw_only=True):
-    """Gives `Done`."""
+    """Replays one bundle. The response is a `ReplayJobResult`."""
 
     bundle: bytes  # packed
-    change: ReplayChange | None  # None: that of the job before
-    only_for: str = ""  # `change.workflow` stands for this workflow, and for no other
+    change: ReplayChange | None  # None: same as the previous job
+    only_for: str = ""  # `change.workflow` replaces only this workflow
     with_sources: bool = False
 
 
 class ReplayJobResult(Struct, frozen=True, kw_only=True):
-    """What has come of a bundle, whatever has happened to the process."""
+    """The result for one bundle. There is one even if the process crashed."""
 
     verdict: ReplayVerdict
     changed: tuple[str, ...] = ()
-    """The workflows of the bundle that the change has a definition for; "" is `Change.workflow`."""
+    """The bundle's workflows that the change replaces. "" refers to `ReplayChange.workflow`."""
     masked: tuple[str, ...] = ()
     has_placeholders: bool = msgspec.field(default=False, name="has_stand_ins")
     encoded_sources: bytes = b""
-    is_last: bool = False  # of this process
+    is_last: bool = False  # the process takes no more jobs
 
     @property
     def sources(self) -> dict[str, RecordingSource]:
-        """The replay's own recording, if it was asked for and the replay has come to an end."""
-        from node.coordinator.replay.source import RecordingSource  # half of the coordinator
+        """The replay's own recordings, if they were requested and the replay finished."""
+        from node.coordinator.replay.source import RecordingSource  # imports much of the coordinator
 
         return msgspec.msgpack.decode(self.encoded_sources or b"\x80", type=dict[str, RecordingSource])
 
 
 class FunctionCallRequest(Struct, frozen=True, tag=True):
-    """Gives `Called`. `function`: `module:name` of our own, such as a debugger's, which gets `argument` and the user's
-    step types."""
+    """Calls an internal function, such as the debugger's. The response is a `FunctionCallResult`.
+
+    `function` is `module:name`. It receives `argument` and the user's step types.
+    """
 
     function: str
     argument: bytes
 
 
 class FunctionCallResult(Struct, frozen=True):
-    """What the function has returned."""
+    """The function's return value."""
 
     result: bytes
 
 
 class ReplayRunnerStatus(Struct):
-    """Where a process is. It lies in memory that the starter reads when the process says nothing any more."""
+    """The current activity of a process. It is in shared memory, which the parent reads if the process dies
+    or hangs.
+    """
 
     root: str = ""  # the execution of the bundle
     workflow_id: str = ""
     version: int | None = None
-    execution: str = ""  # that, or a child: whose function runs
+    execution: str = ""  # the execution whose function is running: the root or a child
     step: str = ""
     path: tuple[int, ...] = ()
-    tried: str = ""  # the effect that it was denied
+    tried: str = ""  # the effect that was blocked

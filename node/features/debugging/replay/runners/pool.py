@@ -1,4 +1,4 @@
-"""Processes for many replays: another is started while work waits, up to one for each core."""
+"""A pool of replay processes. It grows while work is waiting, up to one process per core."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ K = TypeVar("K")
 
 
 class ReplayParameters(NamedTuple):
-    """The same for all replays of a crew. See `Runner.replay`."""
+    """The parameters that all replays of a pool share. See `ReplayRunner.replay`."""
 
     change: ReplayChange
     only_for: str = ""
@@ -23,7 +23,7 @@ class ReplayParameters(NamedTuple):
 
 
 class ReplayRunnerPool(Generic[K]):
-    """Owner of the processes. `K` is what its user knows a piece of work by."""
+    """Owns the replay processes. `K` is the type of the caller's key for a job."""
 
     def __init__(
         self, setup: ReplayRunnerSetup, *, size_max: int, on_output: Callable[[str], object] | None = None
@@ -32,16 +32,16 @@ class ReplayRunnerPool(Generic[K]):
         self._size_max = size_max
         self._on_output = on_output
         self._idle: list[ReplayRunner] = []
-        self._busy = 0  # with those that start
+        self._busy = 0  # includes those that are starting
         self._starting = 0
         self._has_changed = asyncio.Event()
         self._finished: dict[int, tuple[K, ReplayJobResult]] = {}
         self._reported = 0
         self.isolation: Isolation | None = None
-        """The weakest that a process has had."""
+        """The weakest isolation that any process has had."""
 
     async def idle_runner(self) -> ReplayRunner:
-        """An idle one, to be asked before the work begins. Raises RunnerFailed."""
+        """Return an idle runner for use before the replays start. Raises `RunnerFailed`."""
         if not self._idle:
             self._idle.append(await self._start())
         return self._idle[0]
@@ -52,9 +52,12 @@ class ReplayRunnerPool(Generic[K]):
         parameters: ReplayParameters,
         on_result: Callable[[K, ReplayJobResult], None],
     ) -> None:
-        """Replays each, and tells of it in their order; a `Done` is only told. It holds one bundle more than it has
-        processes. What `bundles` raises is raised when those before are told. When it is cancelled, those that have
-        ended are told. Raises RunnerFailed, and what `tell` raises."""
+        """Replay each bundle and pass the results to `on_result` in order. A `ReplayJobResult` is passed straight on.
+
+        At most one more bundle than there are processes is in memory. An error from `bundles` is raised after the
+        earlier results are reported. On cancellation, finished results are still reported. Raises `RunnerFailed` and
+        the errors of `on_result`.
+        """
         try:
             async with asyncio.TaskGroup() as group:
                 failure = await self._dispatch(group, bundles, parameters, on_result)
@@ -67,7 +70,7 @@ class ReplayRunnerPool(Generic[K]):
             raise failure
 
     async def close(self) -> None:
-        """Ends all processes."""
+        """Stop all processes."""
         idle, self._idle = self._idle, []
         try:
             await asyncio.gather(*(runner.close() for runner in idle))
@@ -126,7 +129,10 @@ class ReplayRunnerPool(Generic[K]):
             number += 1
 
     def _has_capacity(self) -> bool:
-        """A start costs as much as hundreds of replays: no more are under way than there are processes at work."""
+        """Return whether a process is idle or may be started.
+
+        A start costs as much as hundreds of replays, so no more processes may be starting than are working.
+        """
         may_start = self._busy < self._size_max and self._starting < max(1, self._busy - self._starting)
         return bool(self._idle) or may_start
 

@@ -1,4 +1,4 @@
-"""One process that replays, as its starter sees it. Whatever the user's code does there costs one execution."""
+"""The parent's handle for one replay process. A crash or hang in user code affects only one execution."""
 
 from __future__ import annotations
 
@@ -39,19 +39,22 @@ T = TypeVar("T")
 
 _PIECE_BYTES: Final = 65_536
 _OUTPUT_TAIL_CHARS: Final = 300
-_EXIT_GRACE_S: Final = 1.0  # for one that is told to end; then it is killed
+_EXIT_GRACE_S: Final = 1.0  # time to exit cleanly before it is killed
 
 
 class RunnerFailed(Exception):
-    """The process does not start, or cannot use the modules; the text says why."""
+    """Raised when the process cannot start or cannot use the user's modules."""
 
 
 class _ProcessLost(Exception):
-    """The process is gone. The text goes on after `it`."""
+    """Raised when the process is gone. The message completes a sentence that starts with "it"."""
 
 
 class ReplayRunner:
-    """Made by `start`; one question at a time. It is killed when the thread that has started it ends."""
+    """One replay process, created with `start`. It handles one request at a time.
+
+    The process is killed when the thread that started it ends.
+    """
 
     isolation: Isolation
 
@@ -73,14 +76,14 @@ class ReplayRunner:
             theirs.callback(os.close, output)
             arguments = map(str, (os.getpid(), child_socket.fileno(), self._status_descriptor))
             self._process = subprocess.Popen(  # noqa: S603 - our own module
-                # -P: a `workflow.py` in the user's folder must not stand for ours
+                # -P prevents a `workflow.py` in the user's directory from shadowing ours.
                 [sys.executable, "-P", "-u", "-m", f"{__package__}.serving", *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
                 pass_fds=(child_socket.fileno(), self._status_descriptor, *descriptors),
                 env=helper_process_environment(),
-                start_new_session=True,  # Ctrl-C is the starter's
+                start_new_session=True,  # only the parent receives Ctrl-C
             )
             self._owned = ours.pop_all()
         self._socket.setblocking(False)
@@ -95,8 +98,10 @@ class ReplayRunner:
         descriptors: Sequence[int] = (),
         on_output: Callable[[str], object] | None = None,
     ) -> Self:
-        """Once it has imported the modules. It has `descriptors` under the same numbers; `on_output` gets what it
-        prints. Raises RunnerFailed."""
+        """Start a process and wait until it has imported the modules. Raises `RunnerFailed`.
+
+        The process inherits `descriptors` under the same numbers. `on_output` receives everything that it prints.
+        """
         try:
             runner = cls(descriptors, on_output)
         except OSError as error:
@@ -117,11 +122,10 @@ class ReplayRunner:
 
     @property
     def pid(self) -> int:
-        """Of the process."""
         return self._process.pid
 
     async def check(self, workflow: bytes) -> DefinitionCheckResult:
-        """Whether a definition loads with the user's step types. Raises RunnerFailed."""
+        """Check whether a definition loads with the user's step types. Raises `RunnerFailed`."""
         try:
             return await self._request(
                 DefinitionCheckRequest(workflow), DefinitionCheckResult, limits.start_s_max
@@ -138,8 +142,11 @@ class ReplayRunner:
         with_sources: bool = False,
         timeout_s: float | None = limits.replay_s_max,
     ) -> ReplayJobResult:
-        """Of a packed bundle. Afterwards the process may be gone (`is_alive`), and is when this is cancelled.
-        `only_for`: the one workflow that `change.workflow` stands for, be it a child."""
+        """Replay a packed bundle.
+
+        The process may be gone afterwards (see `is_alive`), and is killed if this call is cancelled. `only_for` names
+        the one workflow that `change.workflow` replaces, which may be a child's.
+        """
         new_change = None if change is self._change else change
         self._change = change
         job = ReplayJob(bundle=bundle, change=new_change, only_for=only_for, with_sources=with_sources)
@@ -152,7 +159,9 @@ class ReplayRunner:
         return done
 
     async def call(self, function: str, argument: bytes, *, timeout_s: float | None = None) -> bytes:
-        """See `Call`. Raises RunnerFailed when the process is lost, which it is if the function raises."""
+        """Send a `FunctionCallRequest`. Raises `RunnerFailed` if the process dies, as it does when the
+        function raises.
+        """
         try:
             return (
                 await self._request(FunctionCallRequest(function, argument), FunctionCallResult, timeout_s)
@@ -161,10 +170,10 @@ class ReplayRunner:
             raise RunnerFailed(f"the process that replays {lost}") from None
 
     async def close(self) -> None:
-        """Ends it, in order if it is idle."""
+        """Stop the process, gracefully if it is idle."""
         try:
             if self.is_alive:
-                with contextlib.suppress(OSError):  # TimeoutError is one
+                with contextlib.suppress(OSError):  # includes TimeoutError
                     self._socket.shutdown(socket.SHUT_WR)
                     async with asyncio.timeout(_EXIT_GRACE_S):
                         await self._loop.sock_recv(self._socket, 1)
@@ -172,7 +181,7 @@ class ReplayRunner:
             self.kill()
 
     def kill(self) -> None:
-        """Ends it at once, with whatever it has started."""
+        """Kill the process and its process group."""
         if not self.is_alive:
             return
         self.is_alive = False
@@ -203,7 +212,7 @@ class ReplayRunner:
             if isinstance(error, EOFError | OSError | msgspec.DecodeError):
                 raise _ProcessLost(self._describe_exit()) from None
             raise
-        self._read_output()  # what it has printed comes before its answer
+        self._read_output()  # deliver its output before its response
         return response
 
     async def _receive(self, size: int) -> bytearray:
@@ -244,7 +253,7 @@ def _decode_status(page: bytes) -> ReplayRunnerStatus:
 
 
 def _verdict_of(status: ReplayRunnerStatus, ending: str) -> ReplayVerdict:
-    """Of an execution whose process is gone. A function that goes on trying an effect is named for that."""
+    """Return the verdict for an execution whose process is gone, including any effect that its step attempted."""
     known = ReplayVerdict(
         execution=status.root,
         workflow_id=status.workflow_id,

@@ -1,6 +1,6 @@
-"""The process that replays: `python -m … PARENT LINE NOTE`, the last two being descriptors.
+"""The entry point of a replay process: `python -m … PARENT_PID SOCKET_FD STATUS_FD`.
 
-Its standard output is the user's to print to. Nothing of the user's is imported before the network is gone.
+Standard output is left to user code. No user code is imported before network access is removed.
 """
 
 from __future__ import annotations
@@ -51,11 +51,11 @@ from node.language.versions.fingerprint import parse_definition_json
 from node.worker.python_steps.user_steps import StepTypesInvalid, load_step_types
 from thaiyyal.host.limits import confine
 
-_YOUNG_OBJECTS: Final = 20_000  # between two looks for cycles: most of a replay is gone before
+_YOUNG_OBJECTS: Final = 20_000  # allocations between collections; most of a replay is freed sooner
 
 
 class ReplayRequestHandler:
-    """Answers the questions of one process."""
+    """Handles the requests sent to one replay process."""
 
     def __init__(self, step_types: Mapping[str, StepType], calls: CallTracker) -> None:
         self._step_types = calls.wrap_step_types(step_types)
@@ -65,7 +65,7 @@ class ReplayRequestHandler:
     def handle(
         self, request: DefinitionCheckRequest | ReplayJob | FunctionCallRequest
     ) -> DefinitionCheckResult | ReplayJobResult | FunctionCallResult:
-        """See each of them."""
+        """Handle one request and return its response."""
         self._calls.prints_logs = not isinstance(request, FunctionCallRequest)
         if isinstance(request, DefinitionCheckRequest):
             return self._check(request.workflow)
@@ -78,7 +78,7 @@ class ReplayRequestHandler:
         )
 
     def _check(self, workflow: bytes) -> DefinitionCheckResult:
-        """As `validate` does."""
+        """Check a definition as the `validate` command does."""
         report = check_payload(workflow, self._step_types)
         if not report.valid:
             unknown = {
@@ -94,7 +94,7 @@ class ReplayRequestHandler:
         return DefinitionCheckResult(read_workflow_id(workflow))
 
     def _run_job(self, job: ReplayJob) -> ReplayJobResult:
-        """Never raises: what goes wrong is the verdict."""
+        """Replay a bundle. This never raises: any failure is reported in the verdict."""
         self._change = self._change if job.change is None else job.change
         self._calls.start_replay()
         known = ReplayVerdict(execution="", workflow_id="", version=None, outcome="not_replayed")
@@ -114,7 +114,7 @@ class ReplayRequestHandler:
             return ReplayJobResult(verdict=replace(known, outcome=outcome, why=error.message))
         except MemoryError:
             why = f"it needs more than {limits.memory_bytes_max >> 20} MiB of memory"
-        except BaseException as error:  # a function may raise anything; its text may have values
+        except BaseException as error:  # user code may raise anything, and the message may contain values
             traceback.print_exc()
             place = traceback.extract_tb(error.__traceback__)[-1]
             why = f"it ends with {type(error).__name__} at {place.filename}:{place.lineno}"
@@ -146,7 +146,7 @@ class ReplayRequestHandler:
         )
 
     def _with_effects(self, verdict: ReplayVerdict, reader: BundleRecordingReader) -> ReplayVerdict:
-        """They come first, and in the place of the failures that they have led to."""
+        """Put the blocked effects first in the verdict, replacing the failures that they caused."""
         denied = dict(self._calls.denied)
         if not denied:
             return verdict
@@ -174,8 +174,9 @@ def _workflow_of(reader: BundleRecordingReader, id: str) -> str:
 
 
 def main() -> NoReturn:
-    """Ends when its starter closes the line, or ends."""
-    has_namespace = isolation.leave_network()  # first: another user namespace forgets the parent's signal
+    """Serve requests until the parent closes the socket or exits."""
+    # must come first: a new user namespace clears the parent-death signal
+    has_namespace = isolation.leave_network()
     parent, descriptor, status_descriptor = map(int, sys.argv[1:])
     confine(
         parent_pid=parent,
@@ -198,7 +199,7 @@ def main() -> NoReturn:
     isolation.filter_system_calls(calls.record_effect)
     isolation.deny_effects(calls.deny)
     ready = ReplayRunnerReady("namespace" if has_namespace else "audit_hook")
-    logging.getLogger("workflow").setLevel(logging.CRITICAL)  # what `log` steps say has been said
+    logging.getLogger("workflow").setLevel(logging.CRITICAL)  # `log` steps already logged in the original run
     try:
         replayer = ReplayRequestHandler(load_step_types(setup.modules), calls)
     except StepTypesInvalid as error:
@@ -216,7 +217,7 @@ def main() -> NoReturn:
 def _read_frame(requests: BinaryIO) -> bytes:
     head = requests.read(HEAD_BYTES)
     if len(head) < HEAD_BYTES:
-        os._exit(0)  # whatever threads the user's code has left
+        os._exit(0)  # do not wait for threads that user code left running
     return requests.read(int.from_bytes(head, "big"))
 
 

@@ -1,8 +1,13 @@
-"""Trying a drawing: what one of its steps sees, what an expression gives there, and definitions that run a part of it.
+"""Previews step values and expressions, and builds the workflow definitions that test runs execute.
 
-A drawing is a workflow that may be unfinished (`drawing.py`). `known.py` says which value each of its steps has: a
-pinned one, that of a run (`runs.py`), or one computed on the spot. `sight.py` shows those, `derive.py` makes the
-definition of a trial, and `given.py` is the little that the engine knows of trials. A trial on a sample is made by
-`sampling.py` of a whole workflow and one of `samples.py`; its steps are `sampled.py`, and `verdicts.py` judges it. No
-I/O is done here, and nothing bounds the time of an expression: who calls does that (node/features/trials/).
+Start with `editor_workflow.py`, which reads a workflow that may be unfinished. `value_resolver.py` determines each
+step's value: pinned, recorded by an execution (`recorded_runs.py`), or computed on demand. `preview.py` shows those
+values, and `derive.py` builds the definition of a test run. The engine's only support for test runs is in
+node/language/mocks/provided_results.py.
+
+For a test run on a sample, `sample_definition.py` builds the definition from a whole workflow and a sample
+(node/features/editor/test_runs/planning/samples.py). Its mock steps are in node/language/mocks/sample_steps.py, and
+`verdicts.py` evaluates the result.
+
+This package does no I/O and does not limit how long an expression runs. The caller must do that.
 """

@@ -1,4 +1,7 @@
-"""What a drawing marks. The definition of a trial has that only of the steps which run."""
+"""Reads the data classification of a whole editor workflow.
+
+The definition of a test run has the classification only of the steps that it runs.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,10 @@ from node.language.messages import WorkflowClassification
 
 
 def editor_classification(workflow: EditorWorkflow) -> WorkflowClassification | None:
-    """Raises LoadError for a mark that cannot be read: a trial would keep in clear what it is meant for."""
+    """Return the workflow's classification, or None if it has none.
+
+    Raises `LoadError` for an invalid tag, because the test run would otherwise store the tagged data unencrypted.
+    """
     if workflow.level == 1:
         return None
     reader, declared = ClassificationReader(), workflow.tree.get("inputs")
@@ -32,7 +38,8 @@ def editor_classification(workflow: EditorWorkflow) -> WorkflowClassification | 
             classes = classes or PERSONAL
         if classes:
             steps[step.id] = classes
-    if not reader.is_sure:  # others are an editor's keys, or the tenant's classes: steps that run keep those
+    # other names may be editor keys or the tenant's data classes; steps that run still carry them
+    if not reader.is_sure:
         steps = built_in_of(steps)
     elif reader.problems:
         raise LoadError(f"{reader.problems[0].path}: {reader.problems[0].message}", reader.problems)
@@ -41,5 +48,5 @@ def editor_classification(workflow: EditorWorkflow) -> WorkflowClassification | 
 
 
 def item_subject(step: EditorStep) -> Any:
-    """As it is written at a loop."""
+    """Return the raw `subject` of a `for_each` step, or None for other steps."""
     return (step.data.get("subject") or step.node.get("subject")) if step.type == "for_each" else None

@@ -1,4 +1,4 @@
-"""What is asked about a drawing, and what is found out about each of its steps."""
+"""The inputs and result types for resolving the step values of a workflow in the editor."""
 
 from __future__ import annotations
 
@@ -14,17 +14,26 @@ from node.features.editor.test_runs.planning.recorded_runs import Path, Recorded
 from node.language.values import Value
 
 MissingValues = Mapping[str, str]
-"""Why there is no value: a step, or `inputs.NAME` -> what is the matter with it."""
+"""Maps a step ID or `inputs.NAME` to the reason why it has no value."""
 
 
 class ComputeBudgetExceeded(BaseException):
-    """What `Asked.bounded` raises. No Exception: steps must not take it for their own failure."""
+    """Raised by `ResolutionContext.bounded` when a computation exceeds its limit.
+
+    It is not an `Exception`, so that steps do not catch it as their own failure.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
 class ResolutionContext:
-    """Where values come from. `runs`: the first that has one counts; `item`: in each loop, outermost first; `inputs`
-    go before the pinned ones, and `bound_inputs` take the place of all; `bounded` stands around all that computes."""
+    """A workflow and the sources of its step values.
+
+    - `runs`: recorded executions. The first one that has a value wins.
+    - `item`: the item index in each loop, outermost first.
+    - `inputs`: override the pinned inputs.
+    - `bound_inputs`: replace all other inputs.
+    - `bounded`: a context manager that wraps every computation.
+    """
 
     workflow: EditorWorkflow
     now: Callable[[], datetime]
@@ -36,7 +45,10 @@ class ResolutionContext:
 
 
 class ResolvedValue(NamedTuple):
-    """Of one step. `is_reached` None: that depends on a value that lacks. `is_recorded`: a run has given it."""
+    """The value of one step.
+
+    `is_reached` is None if it depends on a missing value. `is_recorded` means that the value comes from an execution.
+    """
 
     value: Value
     is_reached: bool | None
@@ -45,7 +57,10 @@ class ResolvedValue(NamedTuple):
 
 
 class EdgeInput(NamedTuple):
-    """One input of a step. `is_result`: of `source`, and neither a loop's item nor an example of a failure."""
+    """One input of a step.
+
+    `is_result` is true if the value is the result of `source`, not a loop item or an example failure.
+    """
 
     source: str
     value: Value
@@ -53,7 +68,7 @@ class EdgeInput(NamedTuple):
 
 
 class ResolvedInputs(NamedTuple):
-    """What the edges bring. With `lacks` the inputs are not all there."""
+    """The inputs that a step receives over its edges. They are incomplete if `missing` is not empty."""
 
     feeds: list[EdgeInput]
     is_reached: bool | None
@@ -61,5 +76,5 @@ class ResolvedInputs(NamedTuple):
 
     @property
     def inputs(self) -> list[Value]:
-        """As a step gets them."""
+        """The input values in the form that a step receives."""
         return [feed.value for feed in self.feeds]

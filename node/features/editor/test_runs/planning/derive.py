@@ -1,7 +1,8 @@
-"""The definition that a trial runs, and its inputs: made of a drawing and the values that are known of it.
+"""Builds the definition and inputs of a test run from an editor workflow and its known values.
 
-Steps keep their ids. One that does not run gives a value in its place (`given.py`); what is not needed is left out,
-with its faults. Steps that only the trial has have ids that begin with `$`.
+Steps retain their IDs. A step that should not run is replaced by one that returns a provided value
+(node/language/mocks/provided_results.py). Steps that are not needed are left out, so their errors do not matter. The
+IDs of synthetic steps start with `$`.
 """
 
 from __future__ import annotations
@@ -43,13 +44,16 @@ from node.language.values import Value
 
 RunExtent = Literal["step", "up_to", "to_end"]
 reported_steps_max: Final = 100
-"""Steps that one refusal names."""
+"""The maximum number of steps that one error lists."""
 _HUMAN_INPUT_TYPES: Final = frozenset({"approval", "wait_signal"})
 
 
 class TestRunDefinition(NamedTuple):
-    """`places`: `nodes[1]` of the definition -> the same of the drawing. `corrects`: the execution that it goes on
-    from."""
+    """The definition and inputs that a test run executes.
+
+    `source_paths` maps a path in the definition, such as `nodes[1]`, to the path in the editor workflow. `rerun_of` is
+    the ID of the execution that the test run continues from.
+    """
 
     definition: dict[str, Any]
     inputs: dict[str, Value]
@@ -60,9 +64,11 @@ class TestRunDefinition(NamedTuple):
 def derive_test_run(
     context: ResolutionContext, step_id: str | None, extent: RunExtent, send: Collection[str] = ()
 ) -> TestRunDefinition:
-    """Only `to_end` may be without a step. `send`: the steps that may write.
+    """Build a test run of one step, of everything up to that step, or of the whole workflow.
 
-    Raises LoadError: for faults of edges and of steps that would run, and with the codes `values_missing` and
+    `step_id` may be None only for `to_end`. `send` lists the steps that are allowed to write.
+
+    Raises `LoadError` for invalid edges, for invalid steps that would run, and with the codes `values_missing` and
     `would_write`.
     """
     return _DefinitionBuilder(context, step_id, frozenset(send)).derive(extent)
@@ -75,7 +81,7 @@ class _DefinitionBuilder:
         self.resolver = StepValueResolver(context)
         self.step = step_id or ""
         self.send = send
-        self.enclosing_loops: list[str] = []  # the loops that stand at one item
+        self.enclosing_loops: list[str] = []  # each runs for a single item
         self.nodes: dict[str, Mapping[str, Any]] = {}
         self.edges: list[EditorEdge] = []
         self.given: dict[str, Value] = {}
@@ -97,7 +103,7 @@ class _DefinitionBuilder:
         return self._build(rerun_of)
 
     def _check_ports(self, extent: RunExtent) -> None:
-        """An edge from a port that is not there would stand in another body, or be taken for one that is not taken."""
+        """Reject edges from unknown ports, which would end up in the wrong loop body or count as not taken."""
         workflow = self.workflow
         needed = list(workflow.steps) if extent == "to_end" else workflow.upstream([self.step])
         edges = [edge for each in needed for edge in workflow.incoming[each]]
@@ -105,7 +111,7 @@ class _DefinitionBuilder:
         _check("workflow_graph_invalid", workflow.port_problems(edges))
 
     def _check_declarations(self) -> None:
-        """An input whose declaration cannot be read would be without its default."""
+        """Reject invalid declarations of inputs that are used, because those inputs would lose their defaults."""
         uses = [self.workflow.uses(each) for each in self.running]
         for names in dict.fromkeys(each.input_names for each in uses if each.inputs):
             _check("workflow_invalid", self.workflow.input_problems(names))
@@ -113,7 +119,7 @@ class _DefinitionBuilder:
     # --- the three extents
 
     def _add_single_step(self) -> None:
-        """The step with its guards and its body, on known values."""
+        """Add the step with its guards and loop body, using known values for everything upstream."""
         workflow, resolver = self.workflow, self.resolver.scope_for(self.step)
         part = reachable_from([self.step], self._guards_and_body)
         fixed = {each: (GIVEN, workflow.pinned(each)) for each in part if self._uses_pinned_result(each)}
@@ -143,8 +149,8 @@ class _DefinitionBuilder:
         _check_values(missing_values)
 
     def _connect_inputs(self, resolver: StepValueResolver, fed: ResolvedInputs) -> None:
-        """Edges to the step that are taken whatever their sources give."""
-        if fed.missing:  # where that matters, `state_for` says so
+        """Add unconditional edges that deliver the resolved inputs to the tested step."""
+        if fed.missing:  # `state_for` reports it if the step needs them
             self._add_provided_step("$input:0", GIVEN, None)
             self._attach_to_loop("$input:0", resolver.loop)
             self.edges.append(EditorEdge("$input:0", self.step, None, -1))
@@ -160,7 +166,7 @@ class _DefinitionBuilder:
             self.edges.append(EditorEdge(name, self.step, None, -1))
 
     def _provide_upstream(self, resolver: StepValueResolver, step_id: str, *, has_value: bool) -> None:
-        """A step before the one that is tried: it gives what is known of it, or is passed by as it was."""
+        """Add an upstream step that returns its known value, or that is skipped if it has none."""
         if step_id in self.nodes:
             return
         if has_value:
@@ -175,7 +181,7 @@ class _DefinitionBuilder:
             self.edges.append(EditorEdge(skip_source, step_id, "never", -1))
 
     def _add_up_to_step(self) -> None:
-        """All that leads to the step, too."""
+        """Add the step and everything that leads to it."""
         workflow = self.workflow
         needs_state = any(workflow.uses(each).state for each in workflow.upstream([self.step]))
 
@@ -206,7 +212,10 @@ class _DefinitionBuilder:
         _check_values(missing_values)
 
     def _absorb_failures(self, ids: Collection[str]) -> None:
-        """An error port that leads only to steps which are left out still keeps a failure from ending the trial."""
+        """Connect a synthetic step to each error port whose targets were all left out.
+
+        A failure that the workflow handles must not end the test run.
+        """
         workflow = self.workflow
         for step_id in workflow.in_order(ids):
             targets = [edge.target for edge in workflow.outgoing[step_id] if edge.handle == ERROR_PORT]
@@ -214,11 +223,15 @@ class _DefinitionBuilder:
                 continue
             taker, end = f"$past:{len(self.nodes)}", f"$past:{len(self.nodes) + 1}"
             self._add_provided_step(taker, GIVEN, None)
-            self.nodes[end] = {"id": end, "type": GIVEN}  # passed by: neither is the result of a body
+            # always skipped, so that neither step becomes the result of a loop body
+            self.nodes[end] = {"id": end, "type": GIVEN}
             self.edges += [EditorEdge(step_id, taker, ERROR_PORT, -1), EditorEdge(taker, end, "never", -1)]
 
     def _add_whole_workflow(self) -> str | None:
-        """All of it, but for what is pinned and what stands of the execution that is corrected."""
+        """Add all steps, using pinned results and the still valid results of the execution that is rerun.
+
+        Returns the ID of that execution, if there is one.
+        """
         workflow, runs, self.is_whole = self.workflow, self.context.runs, True
         _check("workflow_graph_invalid", workflow.ignored_step_problems)
         run = next((each for each in runs if each.is_whole), runs[0] if runs else None)
@@ -244,7 +257,7 @@ class _DefinitionBuilder:
         return run.id if run is not None else None
 
     def _check_inputs(self, inputs: Mapping[str, Value]) -> None:
-        """As a start does, but for those that lie apart."""
+        """Validate the inputs as starting an execution does, except those that are stored as separate payloads."""
         declared = self.workflow.tree.get("inputs")
         definition = loader.load({"language": self.workflow.level, "inputs": declared})
         readable = {name: value for name, value in inputs.items() if not has_payload_ref(value)}
@@ -256,15 +269,18 @@ class _DefinitionBuilder:
     # --- steps and edges
 
     def _guards_and_body(self, step_id: str) -> list[str]:
-        """What runs with a step: its guards, and its body."""
+        """Return the steps that run together with a step: its guards and its loop body."""
         workflow = self.workflow
         return workflow.guards_of(step_id) + (
             [] if self._uses_pinned_result(step_id) else workflow.body_of(step_id)
         )
 
     def _uses_pinned_result(self, step_id: str) -> bool:
-        """Whether a pinned value takes its place. The step that is tried runs, unless it would write or ask somebody
-        and nobody has said that it shall."""
+        """Return whether the step's pinned result is used instead of running the step.
+
+        The tested step runs even if it is pinned, unless it would write, would wait for a person, or the whole workflow
+        is run. Listing it in `send` makes it run in those cases too.
+        """
         workflow = self.workflow
         if step_id != self.step or not workflow.is_pinned(step_id):
             return workflow.is_pinned(step_id)
@@ -276,7 +292,10 @@ class _DefinitionBuilder:
     def _add(
         self, part: list[str], fixed: Mapping[str, tuple[str, Value]], without_edges_into: str = ""
     ) -> None:
-        """These steps, with the edges between them. `fixed`: those that give a value, with the type that does it."""
+        """Add the steps in `part` and the edges between them.
+
+        `fixed` maps each step that should not run to its replacement step type and its value.
+        """
         workflow = self.workflow
         provided = fixed.keys() - set(self.enclosing_loops)
         members = {each for each in part if provided.isdisjoint(workflow.enclosing_loops(each))}
@@ -292,10 +311,11 @@ class _DefinitionBuilder:
             elif step_id in fixed:
                 self._add_provided_step(step_id, *fixed[step_id], fails=True)
             elif step_id in skipped and may_write(workflow, step_id):
+                # a skipped step cannot write, so it needs no confirmation
                 self.nodes[step_id] = {
                     "id": step_id,
                     "type": GIVEN,
-                }  # it cannot write, and is not asked about
+                }
             else:
                 self._add_running_step(step_id, is_skipped=step_id in skipped)
         self.edges.sort(key=lambda link: link.at)
@@ -329,14 +349,14 @@ class _DefinitionBuilder:
         self.nodes[step_id] = {"id": step_id, "type": kind, "data": data}
         self.given[step_id] = value
 
-    # --- loops around the step
+    # --- loops that enclose the step
 
     def _path(self, loop: str) -> Path:
         depth = self.enclosing_loops.index(loop) + 1
         return (*self.context.item, *[0] * depth)[:depth]
 
     def _attach_to_loop(self, step_id: str, scope: str | None = None) -> None:
-        """A step that no edge leads to stands in the body in which it was drawn."""
+        """Connect a step without incoming edges to its loop, so that it stays in its original loop body."""
         scope = self.workflow.scope[step_id] if scope is None else scope
         if scope:
             self.edges.append(EditorEdge(loop_id(self._path(scope)), step_id, "item", -1))
@@ -347,7 +367,7 @@ class _DefinitionBuilder:
         return edge
 
     def _add_item_picker(self, loop: str) -> None:
-        """In the place of a loop around the step: what gives its item."""
+        """Replace an enclosing loop with a step that returns the selected item."""
         step, index = self.workflow.steps[loop], self._path(loop)[-1]
         if step.type == "for_each":
             self._add_running_step(loop)
@@ -362,7 +382,10 @@ class _DefinitionBuilder:
             self._add_provided_step(loop, PICK, [scope.item.value])
 
     def _close_loops(self) -> None:
-        """Each is a loop over its one item, whose body ends with the results of its steps (runs.py)."""
+        """Add a single-item loop for each enclosing loop.
+
+        Its body ends with a step that collects the results of the body's steps (see recorded_runs.py).
+        """
         inner: list[str] = []
         for loop in reversed(self.enclosing_loops):
             name = loop_id(self._path(loop))
@@ -384,7 +407,7 @@ class _DefinitionBuilder:
                 self.workflow.index_in(loop, self._path(loop)[-1]) for loop in self.enclosing_loops
             ]
 
-    # --- the whole
+    # --- final checks and assembly
 
     def _check_writes(self) -> None:
         unconfirmed = [
@@ -430,7 +453,7 @@ class _DefinitionBuilder:
 
 
 def _policy_for_test_run(policy: Mapping[str, Any]) -> dict[str, Any]:
-    """A trial shows its failure instead of waiting as a dead letter, and cancels no execution to get a slot."""
+    """Adapt a policy so that a test run neither becomes a dead letter nor cancels an execution for a slot."""
     changed = {name: value for name, value in policy.items() if name != "on_exhausted"}
     concurrency = policy.get("concurrency")
     if isinstance(concurrency, dict) and concurrency.get("on_full") == "cancel_oldest":

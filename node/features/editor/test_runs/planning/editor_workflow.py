@@ -1,4 +1,4 @@
-"""A workflow as it is being drawn: each step is read by itself, and what cannot be read is passed over."""
+"""A lenient reader for a workflow that is being edited. It loads steps separately and skips invalid parts."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ _STATE_TYPES: Final = frozenset(
     {"variable", "accumulator", "counter", "context_variable", "context_constant"}
 )
 _NULL_IGNORED_KEYS: Final = frozenset({"id", "type", "source", "target", "workflow_id"})
-"""At level 1 a null leaves these as an earlier key has set them."""
+"""The keys for which, in language version 1, a null does not override an earlier duplicate."""
 
 
 class _DuplicateKeyObject(DuplicateKeyDict):
-    """An object with a key that stands twice. It is written as it was read: which one counts is the loader's matter."""
+    """A JSON object with duplicate keys. All pairs are serialized, so the loader decides which one wins."""
 
     __slots__ = ()
 
@@ -48,7 +48,7 @@ class _DuplicateKeyObject(DuplicateKeyDict):
 
 
 def parse_json_object(raw: bytes, place: str) -> dict[str, Any]:
-    """A JSON object. Raises LoadError."""
+    """Parse `raw`, which must be a JSON object. Raises `LoadError`."""
     try:
         found = msgspec.json.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -63,7 +63,7 @@ def parse_json_object(raw: bytes, place: str) -> dict[str, Any]:
 
 
 def parse_workflow_json(raw: bytes) -> dict[str, Any]:
-    """A payload, with what level 1 tells apart and plain JSON does not: repeated keys, and `-0`. Raises LoadError."""
+    """Parse a workflow, preserving duplicate keys and `-0` for language version 1. Raises `LoadError`."""
     tree = parse_json_object(raw, "workflow")
     if tree.get("language") == 2:
         return tree
@@ -81,7 +81,7 @@ def _int_as_typed(text: str) -> float:
 
 
 class EditorEdge(NamedTuple):
-    """An edge between two steps that are there. `at`: its place in the drawing; -1 for one that is not drawn."""
+    """An edge between two existing steps. `at` is its index in `edges`, or -1 for a synthetic edge."""
 
     source: str
     target: str
@@ -91,7 +91,7 @@ class EditorEdge(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class EditorStep:
-    """A step as it stands in the drawing, at `index`."""
+    """An unvalidated step, with its `index` in `nodes`."""
 
     id: str
     type: str
@@ -101,10 +101,12 @@ class EditorStep:
 
 
 class EditorWorkflow:
-    """Steps and edges of a payload. `own`: the effect of each Python step that is known; others may write.
-    `described`: the types whose fields are known here: those of its packages, and those that have Code.
+    """The graph of a workflow that may be unfinished or invalid.
 
-    Raises LoadError for one that is too large.
+    `custom_effects` gives the effect of each known Python step type; unknown types are assumed to write. `described`
+    holds the step types whose fields are known here: those from the workflow's packages, and those with `Code` fields.
+
+    Raises `LoadError` if the workflow is too large or has an unknown language version.
     """
 
     def __init__(
@@ -119,9 +121,8 @@ class EditorWorkflow:
             raise LoadError("language: must be 1 or 2", [ValidationIssue("language", "must be 1 or 2")])
         self.level = language or 1
         self.labels = effective_labels(tree)
-        self.custom_effects = (
-            {} if code_labels(self.labels) else custom_effects
-        )  # those nodes may have other code
+        # nodes with those labels may run different code
+        self.custom_effects = {} if code_labels(self.labels) else custom_effects
         self.described = described or {}
         self.custom_effects = {
             **self.custom_effects,
@@ -131,9 +132,9 @@ class EditorWorkflow:
         self.incoming: dict[str, list[EditorEdge]] = {}
         self.outgoing: dict[str, list[EditorEdge]] = {}
         self.ignored_step_problems: list[ValidationIssue] = []
-        """Steps that have no place in the graph."""
+        """Problems of steps that were left out of the graph."""
         self.global_problems: list[ValidationIssue] = []
-        """What is passed over and may be meant for any step: edges, and steps that share state."""
+        """Problems that could affect any step: ignored edges, and ignored steps that share state."""
         self._loaded: dict[str, Step | LoadError] = {}
         self._uses: dict[str, StepReads] = {}
         for index, node in enumerate(self._array("nodes", loader.steps_max)):
@@ -141,14 +142,14 @@ class EditorWorkflow:
         for index, edge in enumerate(self._array("edges", loader.edges_max)):
             self._add_edge(index, edge)
         self.order = self._sorted()
-        """As level 1 runs them; those on a cycle or behind one come last."""
+        """Step IDs in the execution order of language version 1. Steps on or after a cycle come last."""
         self.position = {step_id: place for place, step_id in enumerate(self.order)}
         self.scope: dict[str, str] = {}
-        """The innermost loop around each step; "" for none."""
+        """The innermost loop that encloses each step, or "" if there is none."""
         self._find_scopes()
 
     def field(self, found: Mapping[str, Any], name: str) -> Any:
-        """At level 1 keys match in any case, and the last one counts."""
+        """Return a field of an object. Language version 1 ignores case and takes the last duplicate."""
         if self.level == 2:
             return found.get(name)
         values = [value for key, value in found.items() if fold_key(key) == fold_key(name)]
@@ -175,7 +176,7 @@ class EditorWorkflow:
             self.ignored_step_problems.append(problem)
             if self._shares_state(kind):
                 self.global_problems.append(problem)
-            if type(step_id) is str and step_id:  # nobody knows which of the two is meant
+            if type(step_id) is str and step_id:  # a duplicate ID is ambiguous
                 self._loaded[step_id] = LoadError(f"{problem.path}: {problem.message}", [problem])
             return
         self.steps[step_id] = EditorStep(step_id, kind, index, node, data)
@@ -224,14 +225,14 @@ class EditorWorkflow:
                 scope = self.scope[scope]
             self.scope[step_id], depths[step_id] = scope, depths[scope] + 1
 
-    # --- what a start says
+    # --- errors that starting the workflow would report
 
     def edge_problems(self) -> list[ValidationIssue]:
-        """Of edges that the loader cannot read."""
+        """Return the problems of edges that the loader cannot read."""
         return self._problems_among({})
 
     def port_problems(self, edges: Iterable[EditorEdge]) -> list[ValidationIssue]:
-        """Of those among these edges that begin at a port which their step does not have."""
+        """Return a problem for each given edge that starts at a port which its step does not have."""
         named = [edge_ref for edge_ref in edges if edge_ref.handle is not None and self.level == 2]
         sources = {
             edge_ref.source: self.steps[edge_ref.source].node
@@ -243,7 +244,7 @@ class EditorWorkflow:
         return [each for each in self._problems_among(sources) if each.path in places] if sources else []
 
     def _problems_among(self, nodes: Mapping[str, Mapping[str, Any]]) -> list[ValidationIssue]:
-        """Of the edges, between these nodes and stand-ins for all others."""
+        """Return the edge problems of a workflow with these `nodes` and placeholders for all other steps."""
         steps = [nodes.get(step_id) or {"id": step_id, "type": GIVEN} for step_id in self.steps]
         tree = {
             "language": self.level,
@@ -260,7 +261,7 @@ class EditorWorkflow:
         return []
 
     def input_problems(self, names: Collection[str]) -> list[ValidationIssue]:
-        """Of the declarations of these inputs; of all, when none is named."""
+        """Return the problems in the declarations of the named inputs, or of all inputs if `names` is empty."""
         inputs = self.tree.get("inputs")
         if inputs is None or (self.level == 1 and not is_input_declaration(inputs)):
             return []
@@ -275,69 +276,72 @@ class EditorWorkflow:
     # --- the graph
 
     def is_loop(self, step_id: str) -> bool:
-        """Whether it runs a body for items or rounds."""
+        """Return whether the step runs a body for each item or iteration."""
         return self.level == 2 and self.steps[step_id].type in ("for_each", "while_loop")
 
     def is_guard(self, step_id: str) -> bool:
-        """Whether it watches the step that feeds it."""
+        """Return whether the step is a guard, which supervises the step that feeds it."""
         shape = SHAPES.get(self.steps[step_id].type)
         return self.level == 2 and shape is not None and shape.guard
 
     def is_entry(self, edge_ref: EditorEdge) -> bool:
-        """Whether it leads into a body: that of a loop, or the reminders of an approval."""
+        """Return whether the edge enters a loop body or the reminder body of an approval."""
         kind = self.steps[edge_ref.source].type
         port = REMIND if kind == "approval" else SHAPES[kind].loop if kind in SHAPES else None
         return self.level == 2 and port is not None and edge_ref.handle == port
 
     def is_live(self, edge_ref: EditorEdge, value: Value) -> bool:
-        """Whether the edge is taken by this result of its source."""
+        """Return whether the edge is taken when its source returns `value`."""
         rule = inputs_of if self.level == 1 else gather_guarded if self.is_guard(edge_ref.target) else gather
         return rule([(edge_ref.source, edge_ref.handle)], {edge_ref.source: value}) is not None
 
     def index_in(self, loop: str, number: int) -> float:
-        """`index` in its body, for this item: each round of a `while_loop` is the only item that it has."""
+        """Return the `index` that a loop body sees. Each `while_loop` iteration is a single item with index 0."""
         return 0.0 if self.steps[loop].type == "while_loop" else float(number)
 
     def enclosing_loops(self, step_id: str) -> list[str]:
-        """Outermost first."""
+        """Return the loops that enclose the step, outermost first."""
         found = []
         while step_id := self.scope[step_id]:
             found.append(step_id)
         return found[::-1]
 
     def body_of(self, loop: str) -> list[str]:
-        """With the bodies in it, in order."""
+        """Return the steps in the loop's body, including nested bodies, in order."""
         entries = [edge_ref.target for edge_ref in self.outgoing[loop] if self.is_entry(edge_ref)]
         return self.in_order(each for each in self.downstream(entries) if loop in self.enclosing_loops(each))
 
     def guards_of(self, step_id: str) -> list[str]:
-        """Those right behind it."""
+        """Return the guards directly after the step."""
         return [edge_ref.target for edge_ref in self.outgoing[step_id] if self.is_guard(edge_ref.target)]
 
     def downstream(self, ids: Iterable[str]) -> list[str]:
-        """These and all that edges lead to from there."""
+        """Return the given steps and all steps that are reachable from them over edges."""
         return reachable_from(ids, lambda step_id: [edge_ref.target for edge_ref in self.outgoing[step_id]])
 
     def upstream(self, ids: Iterable[str]) -> list[str]:
-        """These and all that they depend on, the nearest first."""
+        """Return the given steps and all their transitive dependencies, the nearest first."""
         return reachable_from(ids, self.dependencies)
 
     def dependencies(self, step_id: str) -> list[str]:
-        """The steps that feed it, and those that it names."""
+        """Return the steps that feed this step over edges or that it references."""
         return [edge_ref.source for edge_ref in self.incoming[step_id]] + self.references(step_id)
 
     def in_order(self, ids: Iterable[str]) -> list[str]:
-        """Each behind those that feed it."""
+        """Return the steps in topological order."""
         return sorted(ids, key=self.position.__getitem__)
 
     def references(self, step_id: str) -> list[str]:
-        """The steps that it names, as far as it can see them."""
+        """Return the steps that this step references and is allowed to read."""
         return [
             name for name in sorted(self.uses(step_id).steps) if not self.visibility_problem(step_id, name)
         ]
 
     def visibility_problem(self, step_id: str, name: str) -> str:
-        """Why a step cannot read `node.<name>`; "" if it can. What runs after it is not looked for at level 2."""
+        """Return the reason why a step cannot read `node.<name>`, or "" if it can.
+
+        In language version 2, references to later steps are not detected here.
+        """
         if name not in self.steps:
             return "there is no step with this id"
         if name == step_id:
@@ -352,7 +356,7 @@ class EditorWorkflow:
         return ""
 
     def touches_state(self, step_id: str) -> bool:
-        """Whether it is one of the steps that share variables, the counter and the like."""
+        """Return whether the step's type works on shared state, such as variables or the counter."""
         return self._shares_state(self.steps[step_id].type)
 
     def _shares_state(self, kind: str) -> bool:
@@ -360,11 +364,14 @@ class EditorWorkflow:
 
     @cached_property
     def state_steps(self) -> list[str]:
-        """All of those, in order; none stands in a body."""
+        """The steps outside of loop bodies that work on shared state, in order."""
         return [each for each in self.order if self.touches_state(each) and not self.scope[each]]
 
     def state_before(self, step_id: str) -> list[str]:
-        """Those that come before a step, in order. At level 2 a path leads from them to it."""
+        """Return the shared-state steps that precede a step, in order.
+
+        In language version 2, these are only the steps that have a path to it.
+        """
         if self.level == 1:
             return [each for each in self.state_steps if self.position[each] < self.position[step_id]]
         earlier = set(self.upstream([step_id])) if self.state_steps else set()
@@ -373,7 +380,7 @@ class EditorWorkflow:
     # --- single steps
 
     def load_step(self, step_id: str) -> Step | LoadError:
-        """As the engine reads it, or its problems, with their places in the drawing."""
+        """Return the step as the engine loads it, or an error whose paths refer to the editor workflow."""
         if step_id not in self._loaded:
             self._loaded[step_id] = self._load(self.steps[step_id])
         return self._loaded[step_id]
@@ -395,21 +402,21 @@ class EditorWorkflow:
         return step
 
     def python_step(self, step_id: str) -> str:
-        """The name of the function that it runs; "" for a built-in step."""
+        """Return the name of the function that the step runs, or "" for a built-in step."""
         editor_step = self.steps[step_id]
         if self.level == 2 and editor_step.type == "task":
             return str(editor_step.data.get("step") or "")
         return "" if self.built_in(step_id) is not None else editor_step.type
 
     def built_in(self, step_id: str) -> StepType | None:
-        """Its type, unless that is one of the user's."""
+        """Return the step's built-in type, or None if its type is user-defined."""
         name = self.steps[step_id].type
         if name in OVERRIDABLE_TYPES and name in self.custom_effects:
             return None
         return (LEVEL2 if self.level == 2 else LEVEL1).get(name)
 
     def uses(self, step_id: str) -> StepReads:
-        """What it reads."""
+        """Return the values that the step reads."""
         if step_id not in self._uses:
             editor_step = self.steps[step_id]
             found = reads_of_step(self.level, editor_step.type, self._templated(editor_step), self.finder)
@@ -423,14 +430,14 @@ class EditorWorkflow:
 
     @cached_property
     def finder(self) -> ReferenceFinder:
-        """Of the steps that texts of level 1 name."""
+        """The finder for step references in the strings of a language version 1 workflow."""
         return ReferenceFinder(self.steps)
 
-    # --- values that stand in it
+    # --- declared and pinned values
 
     @cached_property
     def declared_inputs(self) -> dict[str, InputSpec]:
-        """The inputs whose declaration can be read."""
+        """The inputs that have a valid declaration."""
         found: dict[str, InputSpec] = {}
         inputs = self.tree.get("inputs")
         if isinstance(inputs, dict) and (self.level == 2 or is_input_declaration(inputs)):
@@ -441,21 +448,24 @@ class EditorWorkflow:
 
     @property
     def defaults(self) -> dict[str, Value]:
-        """Of those."""
+        """The default values of the declared inputs."""
         return {name: spec.default for name, spec in self.declared_inputs.items() if spec.has_default}
 
     def samples(self, kind: str) -> Mapping[str, Any]:
-        """`inputs` or `results`, as they are pinned."""
+        """Return the pinned `inputs` or `results`, depending on `kind`."""
         samples = self.tree.get(SAMPLES)
         found = samples.get(kind) if isinstance(samples, dict) else None
         return found if isinstance(found, dict) else {}
 
     def is_pinned(self, step_id: str) -> bool:
-        """Whether it is given its result."""
+        """Return whether the step has a pinned result."""
         return step_id in self.samples("results")
 
     def pinned(self, step_id: str) -> Value:
-        """That result. An answer that names no port takes the one that it means. Raises LoadError."""
+        """Return the step's pinned result. Raises `LoadError`.
+
+        If the result of an approval or signal names no port, the port is inferred from it.
+        """
         value = self.value_of(self.samples("results")[step_id], f"{SAMPLES}.results.{step_id}")
         if self.level == 1 or type(value) is not dict or "path" in value or "failed_step" in value:
             return value
@@ -469,7 +479,7 @@ class EditorWorkflow:
         return value if port is None else {**value, "path": port}
 
     def value_of(self, data: Any, path: str) -> Value:
-        """JSON as a value of its level. Raises LoadError."""
+        """Convert JSON to a value of the workflow's language version. Raises `LoadError`."""
         try:
             return from_json(data) if self.level == 2 else with_floats(from_json(data))
         except OverflowError as error:
@@ -477,7 +487,7 @@ class EditorWorkflow:
 
 
 def reachable_from(ids: Iterable[str], neighbours: Callable[[str], Iterable[str]]) -> list[str]:
-    """These, then what `further` gives of each, and so on; each once."""
+    """Return the IDs and everything reachable through `neighbours`, breadth first, without duplicates."""
     found = list(dict.fromkeys(ids))
     seen = set(found)
     for step_id in found:
@@ -489,7 +499,7 @@ def reachable_from(ids: Iterable[str], neighbours: Callable[[str], Iterable[str]
 
 
 def _placeholder_type(name: str) -> StepType:
-    """Stands for a Python step: whether there is one, and what it takes, is for the leader to say."""
+    """Return a placeholder for a Python step type. The leader checks its existence and its arguments."""
 
     def run(*_: Any) -> Value:
         raise AssertionError(f"{name} only stands for a step type")

@@ -1,4 +1,4 @@
-"""What stands in for secrets, links, waits and reminders while nothing really runs."""
+"""Mocks for secrets, signed links, waits and reminders, used when the editor computes previews."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from node.language.values import Value
 
 
 def preview_services(now: Callable[[], datetime]) -> Services:
-    """With a clock, and without a network."""
+    """Return services that have a clock but no network access."""
     return Services(now=now, sleep=_no_sleep, secrets=SampleSecrets(), link=sample_link)
 
 
 def preview_reminder(workflow: EditorWorkflow, approval: str, index: int) -> dict[str, Value]:
-    """An example of what the steps behind an approval's port `remind` get."""
+    """Return an example of the input that steps receive from an approval's `remind` port."""
     return example_reminder(approval, workflow.steps[approval].data, index)
 
 
 async def _no_sleep(seconds: float) -> None:
-    """What only waits is over at once."""
+    """Return immediately, so that previews skip delays."""

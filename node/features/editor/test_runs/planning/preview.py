@@ -1,4 +1,7 @@
-"""What an expression of a step sees, and what it gives there: by the scope and the evaluators that a run has."""
+"""Previews the variables that a step's expressions can read, and the value of an expression.
+
+It uses the same scope and evaluators as a real execution.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ from node.language.v2.steps.url_templates import compile_url_template
 from node.language.values import Value
 
 steps_shown_max: Final = 200
-"""Results that one look has: the nearest."""
+"""The maximum number of step results in one preview. The nearest steps are shown."""
 _VALUE_CHARS: Final = 100_000
 _RESULTS_CHARS: Final = 400_000
 _ARRAY_STEPS: Final = frozenset(
@@ -41,7 +44,10 @@ _PER_ELEMENT: Final = ("condition", "expression", "key")
 
 
 class ScopePreview(NamedTuple):
-    """`sources`: the steps whose results are the inputs; `missing`: those before it that have no value."""
+    """The variables that are available to a step's expressions.
+
+    `sources` lists the steps whose results are its inputs. `missing` lists the upstream steps without a value.
+    """
 
     names: dict[str, Value]
     sources: list[str]
@@ -50,14 +56,18 @@ class ScopePreview(NamedTuple):
 
 
 class ExpressionPreview(NamedTuple):
-    """What a text gives."""
+    """The value of an expression or template, truncated for display."""
 
     value: Value
     is_truncated: bool
 
 
 class PreviewError(Exception):
-    """A text gives none. `position` counts its characters; `is_missing`: a value lacks, and the text may be right."""
+    """An expression or template cannot be evaluated.
+
+    `position` is a character offset in its text. `is_missing` means that a value is unavailable, so the text itself may
+    be correct.
+    """
 
     def __init__(self, message: str, position: int | None = None, *, is_missing: bool = False) -> None:
         super().__init__(message)
@@ -67,7 +77,10 @@ class PreviewError(Exception):
 
 
 def preview_scope(context: ResolutionContext, step_id: str, field: str = "") -> ScopePreview:
-    """The names that have a value. In a `field` that an array step computes for each element, those of the first."""
+    """Return the variables that have a value at the step.
+
+    If an array step evaluates `field` once per element, the variables of the first element are included.
+    """
     workflow, resolver, truncator = (
         context.workflow,
         StepValueResolver(context).scope_for(step_id),
@@ -116,7 +129,7 @@ def preview_scope(context: ResolutionContext, step_id: str, field: str = "") -> 
 def preview_expression(
     context: ResolutionContext, step_id: str, text: str, *, is_template: bool, field: str = ""
 ) -> ExpressionPreview:
-    """The value of a text in a field of a step. Raises NoValue."""
+    """Evaluate `text` as if it were in a field of the step. Raises `PreviewError`."""
     resolver, truncator = StepValueResolver(context).scope_for(step_id), ValueTruncator()
     try:
         if context.workflow.level == 2:
@@ -131,7 +144,7 @@ def preview_expression(
 
 
 def _later_steps(workflow: EditorWorkflow, step_id: str) -> set[str]:
-    """What cannot have run before it."""
+    """Return the steps that cannot have run before this step."""
     return set(
         reachable_from(
             [step_id, *workflow.enclosing_loops(step_id)[:1]], lambda each: _targets(workflow, step_id, each)
@@ -152,7 +165,7 @@ def _is_per_element(editor_step: EditorStep, field: str) -> bool:
 
 
 def _first_element(workflow: EditorWorkflow, step_id: str, inputs: list[Value]) -> dict[str, Value]:
-    """The names that an array step adds. Raises NoValue."""
+    """Return the variables that an array step adds for its first element. Raises `PreviewError`."""
     editor_step = workflow.steps[step_id]
     if workflow.level == 2:
         try:
@@ -167,9 +180,8 @@ def _first_element(workflow: EditorWorkflow, step_id: str, inputs: list[Value]) 
         raise PreviewError(f"{editor_step.type} {what}", is_missing=True)
     names = {"input": items[0], "item": items[0], "index": 0.0, "items": items}
     if editor_step.type == "reduce":
-        start = json.loads(
-            json.dumps(workflow.field(editor_step.data, "initial_value"))
-        )  # without repeated keys
+        # drops duplicate keys
+        start = json.loads(json.dumps(workflow.field(editor_step.data, "initial_value")))
         start = workflow.value_of(start, "initial_value")
         names["accumulator"] = 0.0 if start is None else start
     return names
@@ -180,7 +192,7 @@ def _raise_if_missing(missing_values: MissingValues) -> None:
         raise PreviewError(f"{name}: {why}", is_missing=True)
 
 
-# --- level 2 ------------------------------------------------------------------------------------------------
+# --- language version 2 -------------------------------------------------------------------------------------
 
 
 def _evaluate_v2(
@@ -194,7 +206,7 @@ def _evaluate_v2(
     uses = reads_v2(compiled for _, compiled in parts)
     if per_element:
         uses = uses._replace(input=True, item=any("loop" in compiled.names for _, compiled in parts))
-    elif resolver.loop:  # there `item` is not the input
+    elif resolver.loop:  # inside a loop, `item` is not the input
         others = [compiled._replace(names=compiled.names - {"item"}) for _, compiled in parts]
         uses = uses._replace(input=reads_v2(others).input)
     resolver.prefetch([*uses.steps, *(edge.source for edge in workflow.incoming[step_id] if uses.input)])
@@ -222,7 +234,7 @@ def _evaluate_v2(
 
 
 def _compile_parts(text: str, is_template: bool) -> list[tuple[int, CompiledExpression]]:
-    """The expressions of a text, each with where it begins."""
+    """Return (start offset, compiled expression) for each expression in the text."""
     parts, start = [], 0
     try:
         for begin, end in list(expression_spans(text)) if is_template else [(0, len(text))]:
@@ -237,7 +249,7 @@ def _compile_parts(text: str, is_template: bool) -> list[tuple[int, CompiledExpr
 def _check_names(
     workflow: EditorWorkflow, editor_step: EditorStep, parts: list[tuple[int, CompiledExpression]]
 ) -> None:
-    """What the loader refuses."""
+    """Raise `PreviewError` for references to steps or secrets that the loader would reject."""
     after = _later_steps(workflow, editor_step.id) if any(compiled.nodes for _, compiled in parts) else set()
     for start, compiled in parts:
         for reference in references_in(compiled.text) if compiled.nodes else ():
@@ -294,7 +306,7 @@ def _render_template(editor_step: EditorStep, text: str, field: str, scope: Expr
 
 
 def evaluate_field(resolver: StepValueResolver, step_id: str, field: str) -> Value:
-    """What a field of a step is when it runs. Raises NoValue."""
+    """Return the value that a step's field would have at run time. Raises `PreviewError`."""
     text = resolver.workflow.steps[step_id].data.get(field)
     if type(text) is not str or "{{" not in text:
         return text
@@ -304,7 +316,7 @@ def evaluate_field(resolver: StepValueResolver, step_id: str, field: str) -> Val
         raise PreviewError("too much work") from None
 
 
-# --- level 1 ------------------------------------------------------------------------------------------------
+# --- language version 1 -------------------------------------------------------------------------------------
 
 
 def _evaluate_v1(resolver: StepValueResolver, step_id: str, text: str) -> Value:

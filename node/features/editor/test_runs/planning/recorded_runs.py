@@ -1,7 +1,7 @@
-"""The values that executions have recorded, as the engine has them. Each is fetched when it is first needed.
+"""Lazy access to the values that earlier executions recorded, in the engine's representation.
 
-Of a loop's body only its last result is recorded. So a trial of a step in a body puts a loop over that one item around
-it, whose body ends with a step that gathers the results: `results_in_loops` takes those out again.
+Only the final result of a loop body is recorded. To test a step inside a body, a test run wraps it in a single-item
+loop whose last step collects all results. `results_in_loops` extracts them again.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Path = tuple[int, ...]
 
 
 class RecordedValuesRequest(NamedTuple):
-    """Of one execution."""
+    """The parts of one execution to fetch."""
 
     execution_id: str
     steps: Sequence[str] = ()
@@ -29,7 +29,7 @@ class RecordedValuesRequest(NamedTuple):
 
 
 class RecordedValues(NamedTuple):
-    """What was wanted."""
+    """The response to a `RecordedValuesRequest`."""
 
     results: Mapping[str, Value]
     inputs: Mapping[str, Value]
@@ -38,7 +38,10 @@ class RecordedValues(NamedTuple):
 
 @dataclass
 class RecordedRun:
-    """One execution. `types`: of its steps that have a result; `is_whole`: it is no trial of one step."""
+    """An execution whose recorded values are fetched on demand.
+
+    `types` maps each step that has a result to its type. `is_whole` is false for a test run of a single step.
+    """
 
     id: str
     types: Mapping[str, str]
@@ -47,51 +50,51 @@ class RecordedRun:
     _results: dict[str, Value] = field(default_factory=dict)
 
     def has_real_result(self, step_id: str) -> bool:
-        """Whether it has a result that came of running the step, here or before."""
+        """Return whether the step has a result from really running, in this or an earlier execution."""
         return self.types.get(step_id, GIVEN) not in (GIVEN, PICK)
 
     def prefetch(self, ids: Iterable[str]) -> None:
-        """These results will be needed: they are fetched together."""
+        """Fetch the results of these steps in one batch."""
         unfetched = [each for each in ids if each in self.types and each not in self._results]
         if unfetched:
             self._results |= self.fetch(RecordedValuesRequest(self.id, unfetched)).results
 
     def result(self, step_id: str) -> Value:
-        """Of a step in `types`."""
+        """Return the result of a step that is listed in `types`."""
         self.prefetch([step_id])
         return self._results.get(step_id)
 
     @cached_property
     def in_loops(self) -> dict[str, tuple[Path, Value]]:
-        """As `results_in_loops`."""
+        """The results of the steps inside synthetic loops. See `results_in_loops`."""
         return results_in_loops({each: self.result(each) for each in self.types if each.startswith(LOOP)})
 
     @cached_property
     def inputs(self) -> dict[str, Value]:
-        """As its steps saw them."""
+        """The inputs as the execution's steps saw them, without provided values."""
         found = self.fetch(RecordedValuesRequest(self.id, inputs=True)).inputs
         return {name: value for name, value in found.items() if not name.startswith(PREFIX)}
 
     @cached_property
     def workflow(self) -> Mapping[str, Any]:
-        """Its workflow as it was drawn."""
+        """The execution's workflow as the user wrote it."""
         return self.fetch(RecordedValuesRequest(self.id, workflow=True)).workflow
 
 
 def loop_id(path: Path) -> str:
-    """Of the loop that a trial puts around its step: `path` ends with the number of the item."""
+    """Return the ID of the synthetic loop that wraps a tested step. `path` ends with the item index."""
     return LOOP + ",".join(map(str, path))
 
 
 def parse_loop_id(step_id: str) -> Path | None:
-    """The other way; None for any other id."""
+    """Return the path in an ID made by `loop_id`, or None for any other ID."""
     parts = step_id.removeprefix(LOOP).split(",")
     is_one = step_id.startswith(LOOP) and all(part.isascii() and part.isdigit() for part in parts)
     return tuple(map(int, parts)) if is_one else None
 
 
 def results_in_loops(results: Mapping[str, Value]) -> dict[str, tuple[Path, Value]]:
-    """What the steps in such loops gave, and for which item, of the results of the steps outside."""
+    """Extract (item path, result) for each step inside a synthetic loop from the top-level results."""
     found: dict[str, tuple[Path, Value]] = {}
     for step_id, result in results.items():
         path = parse_loop_id(step_id)
@@ -105,7 +108,10 @@ def results_in_loops(results: Mapping[str, Value]) -> dict[str, tuple[Path, Valu
 
 
 def has_payload_ref(value: Value) -> bool:
-    """Whether a part of it is only the name of a payload: too big to be read here, and good enough for a trial."""
+    """Return whether the value contains a payload reference.
+
+    Such a value is too large to load here, but can still be passed to a test run.
+    """
     try:
         return b"\xa8$payload" in codec.encode(value) and _contains_payload_ref(value)
     except codec.CodecError:
@@ -125,7 +131,7 @@ def _contains_payload_ref(value: Value) -> bool:
 
 
 def as_input(value: Value) -> Value:
-    """With such names as a start takes them: without their sizes."""
+    """Return the value with the sizes removed from its payload references, as execution inputs require."""
     return _without_sizes(value) if has_payload_ref(value) else value
 
 

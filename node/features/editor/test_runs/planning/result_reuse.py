@@ -1,4 +1,4 @@
-"""Which results of an execution still stand when its workflow has been corrected."""
+"""Decides which results of an execution can be reused when it is rerun with an edited workflow."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from node.language.values import Value, to_json
 
 
 def reusable_steps(workflow: EditorWorkflow, run: RecordedRun, rerun_from: str | None) -> set[str]:
-    """The steps outside of loops whose results are kept: they are as they were, and so is all that they depend on.
+    """Return the top-level steps whose results can be reused: they and all their dependencies are unchanged.
 
-    A loop is kept as a whole or not at all. Guards and steps that share state run again, and give what they gave.
+    A loop is reused as a whole or not at all. Guards and shared-state steps run again and produce the same results.
     """
     previous = EditorWorkflow(run.workflow, workflow.custom_effects, workflow.described)
     if previous.level != workflow.level:
@@ -55,8 +55,11 @@ def _dependencies(workflow: EditorWorkflow, step_id: str) -> list[str]:
 
 
 def _signed_link_targets(workflow: EditorWorkflow, step_id: str) -> list[str]:
-    """The steps that its links answer. A link leads to the execution that made it: where one of these waits anew,
-    nobody could answer it by the old one."""
+    """Return the waiting steps that this step's signed links send signals to.
+
+    A signed link belongs to the execution that created it. If one of these steps waits again, the old link could not
+    resume it.
+    """
     names = workflow.uses(step_id).links
     return [
         each.id
@@ -68,7 +71,7 @@ def _signed_link_targets(workflow: EditorWorkflow, step_id: str) -> list[str]:
 
 
 def _skipped_steps(workflow: EditorWorkflow, run: RecordedRun, invalidated: set[str]) -> set[str]:
-    """Steps that have no result because no edge to them was taken, and none will be."""
+    """Return the steps that have no result because no edge to them was taken or will be taken."""
     skipped: set[str] = set()
     for step_id in workflow.order:
         incoming = workflow.incoming[step_id]
@@ -100,7 +103,7 @@ def _is_unchanged(workflow: EditorWorkflow, previous: EditorWorkflow, run: Recor
 
 
 def _fingerprint(workflow: EditorWorkflow, step_id: str) -> Any:
-    """All that its result depends on: not where it is drawn, what it is called, or how often it is tried."""
+    """Return everything that the step's result depends on. Position, label and retry policy are excluded."""
     step = workflow.steps[step_id]
     data = {name: value for name, value in step.data.items() if name != "label" and not name.startswith("_")}
     edges = [(edge.source, edge.handle) for edge in workflow.incoming[step_id]]
@@ -110,12 +113,12 @@ def _fingerprint(workflow: EditorWorkflow, step_id: str) -> Any:
 
 
 def is_same_value(one: Value, other: Value) -> bool:
-    """As JSON shows them: what was pinned or typed has been through that."""
+    """Compare two values by their JSON form, because pinned and typed values have passed through JSON."""
     return bool(_with_bools_tagged(to_json(as_input(one))) == _with_bools_tagged(to_json(as_input(other))))
 
 
 def _with_bools_tagged(data: Any) -> Any:
-    """To Python, true is 1."""
+    """Tag each scalar with whether it is a bool, because `True == 1` in Python."""
     if isinstance(data, dict):
         return {key: _with_bools_tagged(item) for key, item in data.items()}
     return (

@@ -1,8 +1,9 @@
-"""The definition that a trial on a sample runs: the workflow's graph, of which only what computes is left.
+"""Builds the definition for a test run on a sample: the workflow's graph with all effects mocked.
 
-It is written anew from the loaded steps, and a step is kept only if its type is known to be pure, or a loop. Every
-other one becomes one of `sampled.py`. So nothing else that the file says comes into it: no policy but retries, no
-connection, no secret, no class, no key of a trial.
+The definition is rebuilt from the loaded steps. A step really runs only if its type is known to be pure or is a loop;
+every other step becomes a mock (node/language/mocks/sample_steps.py). Nothing else is carried over from the file: no
+connections, secrets, data classes or test-run keys, and no policy except retries and the placement and timeout of
+Python steps.
 """
 
 from __future__ import annotations
@@ -53,14 +54,14 @@ _NO_DELAY: Final = {"initial_delay": "0s", "max_delay": "0s"}
 
 
 class SampleRunDefinition(NamedTuple):
-    """What is to be started. Steps and edges have the ids and the places that they have in the workflow."""
+    """The definition and inputs to start. Steps and edges have the same IDs and positions as in the workflow."""
 
     definition: dict[str, Any]
     inputs: dict[str, Value]
 
 
 class MockablePlan(NamedTuple):
-    """A workflow with stand-ins for the types that are not installed: those of `absent`."""
+    """A compiled workflow in which the uninstalled step types, listed in `absent`, are placeholders."""
 
     plan: Plan
     absent: frozenset[str]
@@ -69,7 +70,10 @@ class MockablePlan(NamedTuple):
 def load_with_placeholders(
     tree: Mapping[str, Any], own: Mapping[str, StepType] = NO_TYPES, packages: Packages = NO_PACKAGES
 ) -> MockablePlan:
-    """`own`: the Python steps that are there. Raises LoadError."""
+    """Compile a workflow, using placeholders for step types that are not installed.
+
+    `own` holds the available Python steps. Raises `LoadError`.
+    """
     tree = {key: value for key, value in tree.items() if key != TEST_RUN_KEY}
     packages, tree[KEY] = usable_packages_in(tree, packages)
     available = {*LEVEL1, *OVERRIDABLE_TYPES, *own, *step_names(packages)}
@@ -86,7 +90,11 @@ def build_sample_run(
     own: Mapping[str, StepType] = NO_TYPES,
     packages: Packages = NO_PACKAGES,
 ) -> SampleRunDefinition:
-    """Raises LoadError: for the workflow, for the inputs, and with the code `sample_invalid`."""
+    """Return the definition and inputs that run the workflow on the sample.
+
+    Raises `LoadError` for an invalid workflow or invalid inputs, and with the code `sample_invalid` if the sample does
+    not fit.
+    """
     plan, absent = load_with_placeholders(tree, own, packages)
     workflow = plan.definition
     raise_sample_problems(_mismatches(plan, sample))
@@ -118,10 +126,13 @@ def build_sample_run(
 
 
 def enclosing_loops_by_step(plan: Plan) -> dict[str, tuple[str, ...]]:
-    """For each step, outermost first. An approval is one for the steps behind its port `remind`."""
+    """Map each step to its enclosing loops, outermost first.
+
+    An approval counts as a loop for the steps after its `remind` port.
+    """
     bodies: dict[int, tuple[str, ...]] = {0: ()}
     found: dict[str, tuple[str, ...]] = {}
-    for segment in plan.segments:  # a body comes behind its loop
+    for segment in plan.segments:  # a body comes after its loop
         found |= {plan.steps[index].id: bodies[segment.scope] for index in segment.steps}
         if segment.body is not None:
             bodies[segment.body] = (*bodies[segment.scope], plan.steps[segment.steps[0]].id)
@@ -129,7 +140,10 @@ def enclosing_loops_by_step(plan: Plan) -> dict[str, tuple[str, ...]]:
 
 
 def steps_needing_mocks(plan: Plan) -> dict[str, str]:
-    """Those for which a sample has to have a result, with their types; "" for one that is not built into level 2."""
+    """Map each step that needs a result in the sample to its type.
+
+    The type is "" unless it is a built-in type of language version 2.
+    """
     workflow = plan.definition
     own = {step.id for step in workflow.steps if python_name(step, workflow.level)}
     return {
@@ -161,7 +175,10 @@ def _mismatches(plan: Plan, sample: Sample) -> Iterator[ValidationIssue]:
 
 
 def _runs_unmocked(workflow: Definition, step: Step) -> bool:
-    """By its type. A policy can only say that a Python step does more than that."""
+    """Return whether the step's type is safe to really run.
+
+    A policy can declare that a Python step has more effects than its type says, but not fewer.
+    """
     kind = workflow.type_of(step)
     if kind is None:
         return False
@@ -219,7 +236,7 @@ def _mock_step(workflow: Definition, step: Step, absent: frozenset[str]) -> dict
 
 
 def _instant_retry_policy(step: Step) -> dict[str, Any]:
-    """As its policy has them, without the time between."""
+    """Return the step's retry policy without delays between attempts."""
     retry = step.policy.retry if step.policy is not None else None
     if retry is None:
         return {}
@@ -228,7 +245,10 @@ def _instant_retry_policy(step: Step) -> dict[str, Any]:
 
 
 def _quote_possible_code(node: Any, absent: Mapping[str, StepType]) -> Any:
-    """Nobody knows which fields of such a step are Code; but what looks like a template is none."""
+    """Quote the strings of a step whose type is not installed, unless they look like templates.
+
+    It is unknown which fields of such a step are `Code`.
+    """
     data = node.get("data") if isinstance(node, dict) else None
     if not isinstance(data, dict):
         return node
@@ -243,7 +263,7 @@ def _quote_possible_code(node: Any, absent: Mapping[str, StepType]) -> Any:
 
 
 def _without_secrets(text: str) -> str:
-    """A text with templates, in which those that read a secret give three stars."""
+    """Replace each template expression that reads a secret with "***"."""
     pieces, end = [], 0
     for start, stop in expression_spans(text):
         if compile_expression(text[start:stop].strip()).secrets:

@@ -1,4 +1,7 @@
-"""A sample: inputs, what steps with an effect would give, and what is expected (docs/how-to/test-a-workflow.md)."""
+"""Parses and validates samples: inputs, mock results for steps with effects, and the expected outcome.
+
+See docs/how-to/test-a-workflow.md.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ from node.language.values import Bytes, Value, from_json
 
 depth_max: Final = 100
 reminders_max: Final = 100
-"""As many as a question sends."""
+"""The most reminders that a real approval sends."""
 problems_max: Final = 20
 
 _KEYS: Final = ("inputs", "results", "expect", "expect_error", "now", "title", "description")
@@ -42,7 +45,7 @@ _EXPECTED_ERROR_KEYS: Final = ("code", "message", "node", "place")
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """`expect`: the one value that is expected, which may be null; or none."""
+    """A parsed sample. `expect` holds the expected output, which may be null, or is empty if there is none."""
 
     inputs: dict[str, Value]
     results: dict[str, Value]
@@ -53,8 +56,11 @@ class Sample:
 
 @dataclass(frozen=True, slots=True)
 class MockedStep:
-    """A step as its entry has to fit it. `type`: "" unless it is built in. `loops`: those around it, outermost
-    first. `ports`: those at which it has edges."""
+    """The properties of a step that its sample entry is validated against.
+
+    `type` is empty unless the step is built in. `loops` lists the enclosing loops, outermost first. `ports` holds the
+    ports that have edges.
+    """
 
     id: str
     type: str
@@ -64,7 +70,10 @@ class MockedStep:
 
 
 def read_sample(tree: Any) -> Sample:
-    """Of parsed JSON. Whether it fits a workflow is not looked at. Raises LoadError with the code `sample_invalid`."""
+    """Build a sample from parsed JSON, without checking it against a workflow.
+
+    Raises `LoadError` with the code `sample_invalid`.
+    """
     if not isinstance(tree, Mapping):
         raise sample_error(
             [ValidationIssue("sample", 'must be an object, as {"inputs": …, "results": …, "expect": …}')]
@@ -140,14 +149,14 @@ def _date(text: Any, place: str) -> datetime:
 
 
 def entry_problems(step: MockedStep, entry: Value) -> Iterator[ValidationIssue]:
-    """What keeps the entry of a step from answering for it."""
+    """Yield the problems that prevent the entry from mocking the step."""
     return _loop_entry_problems(step, entry, f"results.{step.id}", 0)
 
 
 def _loop_entry_problems(step: MockedStep, entry: Value, place: str, depth: int) -> Iterator[ValidationIssue]:
     if depth == len(step.loops):
         if depth and entry is None and step.type == "approval":
-            return  # an item that does not come to it
+            return  # this item does not reach the step
         yield from _attempts_problems(step, entry, place)
     elif has_key(entry, EACH) and len(entry) == 1:
         yield from _loop_entry_problems(step, entry[EACH], f"{place}.{EACH}", depth + 1)
@@ -220,8 +229,10 @@ def _approval_problems(step: MockedStep, answer: Value, place: str) -> Iterator[
 
 
 def entry_from_result(step_type: str, result: Value) -> Value:
-    """The entry by which a step of level 2 gives this result again; the result may be a failure that was taken.
-    Files and dates stay values."""
+    """Return the sample entry that reproduces the result of a language version 2 step.
+
+    The result may be a caught failure. Files and dates are not converted to JSON.
+    """
     if (error := caught_error(result)) is not None:
         return {ERROR: {name: error[name] for name in _ERROR_KEYS if error.get(name)}}
     if step_type in ("wait_signal", "approval") and result["timed_out"]:
@@ -240,21 +251,21 @@ def entry_from_result(step_type: str, result: Value) -> Value:
     return {VALUE: result} if type(result) is dict and any(key[:1] == "$" for key in result) else result
 
 
-# --- refusals
+# --- errors
 
 
 def suggestion_suffix(wrong: str, known: Iterable[str], cutoff: float = 0.6) -> str:
-    """The end of a sentence with the name that is nearest; "" if none is near."""
+    """Return "; did you mean …?" with the closest name, or "" if no name is close."""
     matches = get_close_matches(wrong[:200], list(known), n=1, cutoff=cutoff)
     return f"; did you mean {matches[0]!r}?" if matches else ""
 
 
 def raise_sample_problems(problems: Iterable[ValidationIssue]) -> None:
-    """Raises LoadError if there are any; no more are looked for than it tells."""
+    """Raise `LoadError` if there are problems. At most `problems_max` are read from the iterable."""
     if found := list(islice(problems, problems_max)):
         raise sample_error(found)
 
 
 def sample_error(problems: list[ValidationIssue]) -> LoadError:
-    """Their places are within the sample."""
+    """Return a `sample_invalid` error for problems whose paths are relative to the sample."""
     return LoadError(f"{problems[0].path}: {problems[0].message}", problems, code="sample_invalid")

@@ -1,4 +1,4 @@
-"""Which steps change something outside their execution, and what, in a sentence for whoever has to allow it."""
+"""Detects steps that change something outside their execution, and describes the change for confirmation."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ _FIELD_CHARS_MAX: Final = 300
 
 
 def may_write(workflow: EditorWorkflow, step_id: str) -> bool:
-    """By its effect class; what is computed when the step runs may be anything. A policy that lets a write be repeated
-    after a crash does not let it be sent unasked."""
+    """Return whether the step may write, based on its effect class.
+
+    A field that is computed at run time is assumed to cause a write. A policy that allows repeating a write after a
+    crash does not allow sending it without confirmation.
+    """
     step = workflow.steps[step_id]
     if workflow.level == 2 and step.type in ("sub_workflow", "cache"):
         return step.type == "sub_workflow" or step.data.get("cache_op") != "get"
@@ -33,7 +36,7 @@ def may_write(workflow: EditorWorkflow, step_id: str) -> bool:
 
 
 def describe_write(resolver: StepValueResolver, step_id: str) -> str:
-    """With the values that are known; where they are not, with the text of the field."""
+    """Describe the step's write, using field values where they are known and the field text otherwise."""
     workflow, step = resolver.workflow, resolver.workflow.steps[step_id]
 
     def field_text(field: str) -> str:

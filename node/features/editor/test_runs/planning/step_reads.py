@@ -1,4 +1,7 @@
-"""What a step or an expression reads, told from its texts: only those values are fetched, and only those can lack."""
+"""Static analysis of the values that a step or expression reads.
+
+Only these values are fetched, and only they can be reported as missing.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ _WITHOUT_INPUT: Final = frozenset(
     | {"context_variable", "context_constant"}
 )
 _INPUT_VIA_EXPRESSIONS: Final = frozenset({"expression", "set", "fail"})
-"""At level 2 these see their input in expressions alone, too."""
+"""Further step types that, in language version 2, read their input only through expressions."""
 _NON_INPUT_NAMES: Final = frozenset({"inputs", "variables", "context", "execution", "index", "loop"})
 _NAMED_INPUT: Final = re.compile(
     r"""\b(?:inputs|context)\s*(?:\??\.\s*([\w$]+)|\[\s*["']([^"']*)["']\s*\])"""
@@ -28,8 +31,13 @@ _NAMED_INPUT: Final = re.compile(
 
 
 class StepReads(NamedTuple):
-    """`inputs`: some of the execution's, among them `input_names`; `item`: the loop's; `state`: what steps share;
-    `links`: the names that `link(…)` is called with, None for one that is computed."""
+    """The values that a step or expression reads.
+
+    - `inputs`: it reads execution inputs, including those in `input_names`.
+    - `item`: it reads the loop item.
+    - `state`: it reads shared state.
+    - `links`: the names passed to `link(…)`, with None for a computed name.
+    """
 
     input: bool
     steps: frozenset[str]
@@ -41,7 +49,7 @@ class StepReads(NamedTuple):
 
 
 def reads_of_step(level: int, kind: str, data: Mapping[str, Any], finder: ReferenceFinder) -> StepReads:
-    """Of a step. Expressions that cannot be read use nothing."""
+    """Return the values that a step reads. Invalid expressions are ignored."""
     if level == 1:
         return reads_v1(data, finder)._replace(input=kind not in _WITHOUT_INPUT)
     found = reads_v2(_expressions(kind, data))
@@ -52,7 +60,10 @@ def reads_of_step(level: int, kind: str, data: Mapping[str, Any], finder: Refere
 
 
 def reads_v1(data: Mapping[str, Any], finder: ReferenceFinder) -> StepReads:
-    """Its evaluators cut texts, so what stands in one may be read."""
+    """Return the reads of language version 1 data.
+
+    Its evaluators work by splitting strings, so any name that appears in a string may be read.
+    """
     text = json.dumps(data)
     steps = frozenset(finder.find(Step("", "", None, data)))
     has_context = "context." in text
@@ -62,7 +73,7 @@ def reads_v1(data: Mapping[str, Any], finder: ReferenceFinder) -> StepReads:
 
 
 def reads_v2(expressions: Iterable[CompiledExpression]) -> StepReads:
-    """A name that the language does not have is a field of the input."""
+    """Return the reads of language version 2 expressions. An unknown name is a field of the input."""
     expressions = list(expressions)
     names = {name for each in expressions for name in each.names}
     return StepReads(

@@ -1,4 +1,4 @@
-"""Long values made short enough to be shown. What is left keeps its shape: paths into it are paths into the whole."""
+"""Truncates long values for display. Paths into the result are also valid in the original value."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ shown_elements_max: Final = 100
 shown_fields_max: Final = 500
 shown_file_bytes_max: Final = 48 * 1024
 shown_depth_max: Final = 40
-_PART_CHARS: Final = 20  # what a number or a pair of brackets counts as
+_PART_CHARS: Final = 20  # the size charged for a number or a pair of brackets
 
 
 class ValueTruncator:
-    """For the values of one answer. `is_cut`: something of them was left out."""
+    """Truncates the values of one response. `is_truncated` records whether anything was omitted."""
 
     def __init__(self) -> None:
         self.is_truncated = False
         self._chars_left = 0
 
     def truncate(self, value: Value, chars_max: int) -> Value:
-        """About so many characters of it."""
+        """Return the value shortened to about `chars_max` characters."""
         self._chars_left = chars_max
         return self._truncate(value, 0)
 
@@ -46,7 +46,10 @@ class ValueTruncator:
         return value
 
     def _take_within_budget(self, parts: list[Value] | dict[str, Value], limit: int, depth: int) -> Value:
-        """Fields go on a little when elements have ended: they are what people look for."""
+        """Yield the elements or keys that fit in the remaining budget.
+
+        Object keys may exceed the budget slightly, because users mostly look for field names.
+        """
         overdrawn = -shown_fields_max * _PART_CHARS if type(parts) is dict else 0
         count = 0
         for part in islice(parts, limit if depth < shown_depth_max else 0):

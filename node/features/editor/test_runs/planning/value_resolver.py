@@ -1,8 +1,8 @@
-"""Which value each step of a drawing has: the pinned one, else that of a run, else one computed on the spot.
+"""Resolves each step's value in the editor: the pinned value, else a recorded one, else a computed one.
 
-Only built-in steps that do nothing outside are computed, by the engine's own functions. Beside its value a step is
-known to be reached, known to be passed by, or neither. One that is passed by still gets a value, as if its branch
-were taken: whoever works on that branch wants to see it.
+Only built-in steps without external effects are computed, using the engine's own functions. Each step is also
+determined to be reached, skipped, or unknown. A skipped step still gets a value, as if its branch were taken, because a
+user who edits that branch wants to see it.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from node.language.v2.steps.control import caught_error, error_value
 from node.language.values import Value, with_floats
 
 steps_computed_max: Final = 5000
-"""For one question, each round of a loop counted: a tenth of a second for usual steps."""
+"""The limit on computed steps per request, counting each loop iteration. Typical steps reach it in 0.1 s."""
 NO_VALUE: Final[Any] = object()
 _ONLY_WAIT: Final = frozenset({"delay", "rate_limiter", "throttle", "for_each", "while_loop"})
 _ALL_INPUTS: Final = frozenset({"operation", "text_operation", "join", "parallel", "zip", "transform"})
@@ -44,7 +44,7 @@ _TOO_BIG: Final = "its value is too big to be computed with beside the editor; t
 
 @dataclass
 class _SharedState:
-    """Of all scopes of one question."""
+    """The state that all scopes of one request share."""
 
     context: ResolutionContext
     computed: int = 0
@@ -70,7 +70,7 @@ class _SharedState:
 
 
 class StepValueResolver:
-    """The steps outside all loops, or those of one body for one item."""
+    """Resolves the step values of one scope: the top level, or one loop body for one item."""
 
     def __init__(
         self,
@@ -92,16 +92,16 @@ class StepValueResolver:
 
     @property
     def inputs(self) -> dict[str, Value]:
-        """Those of the execution."""
+        """The inputs of the execution."""
         return self._shared.inputs
 
     @cached_property
     def services(self) -> Services:
-        """A clock, and samples in the place of secrets and links."""
+        """Services with a clock, and with placeholders for secrets and signed links."""
         return preview_services(self.context.now)
 
     def scope_for(self, step_id: str) -> StepValueResolver:
-        """The scope in which a step stands, for the items that were asked for."""
+        """Return the resolver for the scope that contains the step, at the requested loop items."""
         resolver = self
         for depth, loop in enumerate(self.workflow.enclosing_loops(step_id)):
             index = self.context.item[depth] if depth < len(self.context.item) else 0
@@ -114,16 +114,16 @@ class StepValueResolver:
         return body
 
     def prefetch(self, ids: Iterable[str]) -> None:
-        """These will be asked for: what runs have of them is fetched together."""
+        """Fetch the recorded results of these steps in one batch per execution."""
         left = [each for each in ids if not self.workflow.is_pinned(each)]
         for run in self.context.runs:
             run.prefetch([each for each in left if run.has_real_result(each)])
             left = [each for each in left if not run.has_real_result(each)]
 
-    # --- outcomes
+    # --- step values
 
     def resolve(self, step_id: str) -> ResolvedValue:
-        """Of a step of this scope, or of one around it."""
+        """Return the value of a step in this scope or in an enclosing scope."""
         if self.workflow.scope[step_id] != self.loop:
             if self.outer is not None:
                 return self.outer.resolve(step_id)
@@ -215,7 +215,7 @@ class StepValueResolver:
         guards = reachable_from(workflow.guards_of(step_id), workflow.guards_of)
         return has_port or any(workflow.steps[each].type == "try_catch" for each in guards)
 
-    # --- running a step here
+    # --- computing a step locally
 
     def _count(self, step_id: str) -> None:
         self._shared.computed += 1
@@ -223,7 +223,7 @@ class StepValueResolver:
             raise _ValueMissing({step_id: _TOO_MUCH})
 
     def _call(self, function: Callable[..., Any], step: Step, inputs: list[Value], state: RunState) -> Any:
-        """Raises StepFailed, _Lacking."""
+        """Call a step function within the compute budget. Raises `StepFailed` or `_ValueMissing`."""
         self._count(step.id)
         try:
             with self.context.bounded():
@@ -256,7 +256,7 @@ class StepValueResolver:
         return value
 
     def _run_iteration(self, loop: str, index: int, item: Value) -> Value:
-        """What the body gives for one item. Raises _Lacking."""
+        """Return the result of the loop body for one item. Raises `_ValueMissing`."""
         self._count(loop)
         workflow, body = self.workflow, self._body(loop, index, ResolvedValue(item, True))
         inside = [each for each in workflow.body_of(loop) if workflow.scope[each] == loop]
@@ -294,10 +294,13 @@ class StepValueResolver:
 
         return self._compute(loop, step_inputs, run)
 
-    # --- what a step gets
+    # --- step inputs
 
     def resolve_inputs(self, step_id: str) -> ResolvedInputs:
-        """By the edges that are live; where none is, by those that might be; else as if they were."""
+        """Return the inputs that the step receives over the edges that are taken.
+
+        If no edge is known to be taken, use those that might be. If there are none, treat all edges as taken.
+        """
         workflow, incoming = self.workflow, self.workflow.incoming[step_id]
         if not incoming:
             return ResolvedInputs([], True, {})
@@ -350,8 +353,10 @@ class StepValueResolver:
     def state_for(
         self, step_id: str, uses: StepReads, step_inputs: ResolvedInputs, *, is_for_test_run: bool = False
     ) -> tuple[RunState, dict[str, str]]:
-        """What a step that reads so much finds when it runs, and what of that lacks. `is_for_trial`: values that are
-        too big for here will do."""
+        """Return the run state with the values that `uses` lists, and the values that are missing.
+
+        With `is_for_test_run`, values that are too large to load here do not count as missing.
+        """
         workflow, runs = self.workflow, self.context.runs
         state, missing = (
             RunState(runs[0].id if runs else SAMPLE_ID),
@@ -384,7 +389,7 @@ class StepValueResolver:
         return state, missing
 
     def loop_frame(self) -> dict[str, Value] | None:
-        """`loop` of expressions; an item that lacks is null."""
+        """Return the `loop` variable for expressions. A missing item is null."""
         if self.outer is None:
             return None
         item = None if self.item.missing else self.item.value
@@ -392,7 +397,7 @@ class StepValueResolver:
         return {"item": item, "index": index, "outer": self.outer.loop_frame()}
 
     def _replay(self, ids: Sequence[str], state: RunState) -> MissingValues:
-        """Run the steps that share state, as far as they were reached."""
+        """Run the shared-state steps that are not skipped, and return any missing values."""
         for step_id in ids:
             found, step = self.resolve(step_id), self.workflow.load_step(step_id)
             if found.is_reached is False:
@@ -402,9 +407,8 @@ class StepValueResolver:
             step_inputs = self.root.resolve_inputs(step_id)
             uses = self.workflow.uses(step_id)._replace(state=False)
             if step.type == "variable" and type(found.value) is dict and "value" in found.value:
-                step_inputs = ResolvedInputs(
-                    [EdgeInput(step_id, found.value["value"])], True, {}
-                )  # also where its input is not known
+                # works even if its input is unknown
+                step_inputs = ResolvedInputs([EdgeInput(step_id, found.value["value"])], True, {})
             own, missing = self.root.state_for(step_id, uses, step_inputs)
             if missing:
                 return missing
@@ -422,12 +426,12 @@ class StepValueResolver:
 
     @property
     def root(self) -> StepValueResolver:
-        """The scope outside all loops."""
+        """The resolver of the top-level scope."""
         return self if self.outer is None else self.outer.root
 
 
 def is_failure(step_id: str, value: Value) -> bool:
-    """Whether a step's result is its failure, which an error port or a guard has taken."""
+    """Return whether a step's result is its own failure, caught by an error port or a guard."""
     return caught_error(value) is not None and value["failed_step"] == step_id
 
 

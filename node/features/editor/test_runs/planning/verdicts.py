@@ -1,4 +1,4 @@
-"""What a trial on a sample has come to: each step's value, the way that it took, and how it differs from `expect`."""
+"""Evaluates a test run on a sample: each step's value, the path taken, and differences from `expect`."""
 
 from __future__ import annotations
 
@@ -32,18 +32,21 @@ from node.language.values import Bytes, Value, json_form
 
 differences_max: Final = 50
 reported_step_runs_max: Final = 2000
-"""Runs of steps in one outcome; the way is that of all."""
+"""The limit on step runs in one verdict. The edges taken still cover all runs."""
 value_bytes_max: Final = 256 * 1024
-"""Of one step's value there; a bigger one is left out, as are those beyond `values_bytes_max` in all."""
+"""The size limit of one step's value in a verdict.
+
+Larger values are omitted, as are values beyond a total of `values_bytes_max`.
+"""
 values_bytes_max: Final = 4 * 1024 * 1024
 TOLERANCE: Final = 1e-9
-"""Relative, of numbers of which one has a fraction."""
+"""The relative tolerance for comparing two numbers, unless both are integers."""
 
 _SHOWN_CHARS_MAX: Final = 120
 
 
 class SampleMismatch(Struct, frozen=True):
-    """`place`: in the sample, as `expect.rows[2].id`."""
+    """A difference from the expected outcome. `place` is a path in the sample, such as `expect.rows[2].id`."""
 
     place: str
     message: str
@@ -52,8 +55,13 @@ class SampleMismatch(Struct, frozen=True):
 
 
 class SampleStepRun(Struct, frozen=True):
-    """One step in one round. `path`: the numbers of the rounds around it. `ports`: the named ones by which an edge was
-    taken. `sampled`: the sample has answered for it. `cut`: its value is left out."""
+    """One run of a step in one loop iteration.
+
+    - `path`: the iteration numbers of the enclosing loops.
+    - `ports`: the named ports from which an edge was taken.
+    - `sampled`: the result came from the sample.
+    - `cut`: the value was omitted because of its size.
+    """
 
     id: str
     path: tuple[int, ...]
@@ -67,8 +75,11 @@ class SampleStepRun(Struct, frozen=True):
 
 
 class SampleVerdict(Struct, frozen=True):
-    """`steps`: each after those that it needs. `edges`: the places in the workflow's `edges` of those that were taken.
-    `unused`: steps that have an entry, and were not reached."""
+    """The result of a test run on a sample.
+
+    `steps` is in dependency order. `edges` holds the indexes of the workflow's edges that were taken. `unused` lists
+    the steps that have a sample entry but were not reached.
+    """
 
     status: str
     passed: bool
@@ -81,14 +92,14 @@ class SampleVerdict(Struct, frozen=True):
     unused: tuple[str, ...]
 
     def as_value(self) -> dict[str, Value]:
-        """Of objects and lists only."""
+        """Return the verdict as plain dicts and lists."""
         steps = [asdict(run) | {"path": list(run.path), "ports": list(run.ports)} for run in self.steps]
         lists = {"differences": list(map(asdict, self.differences)), "steps": steps}
         return asdict(self) | lists | {"edges": list(self.edges), "unused": list(self.unused)}
 
 
 class FinishedSampleRun(NamedTuple):
-    """An execution of a trial's definition. `runs` are without their `ports` and `sampled`, in any order."""
+    """The execution of a sample run. `runs` is unordered and does not have `ports` and `sampled` set yet."""
 
     status: str
     final_output: Value
@@ -97,14 +108,17 @@ class FinishedSampleRun(NamedTuple):
 
 
 class Branch(NamedTuple):
-    """A named port of a step, at which there is an edge."""
+    """A named port of a step that has an outgoing edge."""
 
     step: str
     port: str
 
 
 def build_verdict(plan: Plan, sample: Mapping[str, Value], ended: FinishedSampleRun) -> SampleVerdict:
-    """`plan`: of the trial's definition. `sample`: as it is among the given values."""
+    """Compare a finished execution with the sample's expectations.
+
+    `plan` is that of the test run's definition. `sample` has the form used among the provided values.
+    """
     runs, edges = _trace_path(plan, ended.runs, sample["results"])
     differences = tuple(islice(_check_expectations(sample, ended), differences_max))
     reached = {run.id for run in runs}
@@ -122,7 +136,7 @@ def build_verdict(plan: Plan, sample: Mapping[str, Value], ended: FinishedSample
 
 
 def uncovered_branches(workflow: Mapping[str, Any], outcomes: Iterable[SampleVerdict]) -> list[Branch]:
-    """The branches of a workflow that none of these trials of it took, in the order of its edges. Raises LoadError."""
+    """Return the branches that none of the test runs took, in edge order. Raises `LoadError`."""
     taken = {at for outcome in outcomes for at in outcome.edges}
     edges = load_with_placeholders(workflow).plan.definition.edges
     branches = {at: Branch(edge.source, edge.handle) for at, edge in enumerate(edges) if edge.handle}
@@ -131,17 +145,17 @@ def uncovered_branches(workflow: Mapping[str, Any], outcomes: Iterable[SampleVer
 
 
 def comparable_error(error: StepError) -> dict[str, Value]:
-    """What `expect_error` is held against."""
+    """Return the error as the object that `expect_error` is compared with."""
     return {"code": error.code, "message": error.message, "node": error.node, "place": error.place or None}
 
 
-# --- the way
+# --- the path taken
 
 
 def _trace_path(
     plan: Plan, runs: Sequence[SampleStepRun], sampled: Container[str]
 ) -> tuple[list[SampleStepRun], set[int]]:
-    """An edge is taken where it is live and its target has run."""
+    """Return the ordered step runs, and the edges taken: those that are live and whose target ran."""
     steps, loops = {step.id: step for step in plan.steps}, enclosing_loops_by_step(plan)
     ran = {(run.id, run.path) for run in runs}
     entered = {(run.id, run.path[:-1]) for run in runs if run.path}
@@ -163,7 +177,7 @@ def _trace_path(
         return edge.handle is None or is_done or is_satisfied(edge.handle, run.value)
 
     def order(run: SampleStepRun) -> list[float]:
-        """A loop stands behind its rounds."""
+        """Return a sort key that puts a loop after its iterations."""
         loop_position = [each for pair in zip(loops[run.id], run.path, strict=False) for each in pair]
         return [
             steps[each].index if isinstance(each, str) else each
@@ -191,7 +205,7 @@ def _within_limits(runs: Sequence[SampleStepRun]) -> Iterator[SampleStepRun]:
             yield run
 
 
-# --- what was expected
+# --- expectations
 
 
 def _check_expectations(sample: Mapping[str, Value], ended: FinishedSampleRun) -> Iterator[SampleMismatch]:
@@ -213,7 +227,7 @@ def _check_expectations(sample: Mapping[str, Value], ended: FinishedSampleRun) -
 
 
 def differences(expected: Value, found: Value, place: str) -> Iterator[SampleMismatch]:
-    """An object may have more keys than are expected; an array has just those elements."""
+    """Yield the mismatches between two values. Objects may have extra keys; arrays must have equal length."""
     if type(expected) is dict and type(found) is dict:
         for name, each in expected.items():
             if name in found:

@@ -1,5 +1,6 @@
-"""Trials on samples (workflow/trials/sampling.py), for the features that start them and for commands.
+"""Runs workflows on samples, for API features and for CLI commands.
 
-`local.py` runs one in this process. `trying.py` starts one on a cluster, and `judging.py` reads there from its
-recording what it has come to. `endings.py` is what both make of the execution.
+Start with `local.py`, which runs a sample in this process. `cluster_run.py` starts one on a cluster, and
+`recorded_verdict.py` computes its verdict from the recording. Both read the execution through `finished_run.py`. The
+definition that is run comes from node/features/editor/test_runs/planning/sample_definition.py.
 """

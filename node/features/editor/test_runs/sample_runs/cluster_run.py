@@ -1,4 +1,4 @@
-"""Starting a trial on a sample for a call of the API, and its verdict as the API answers it."""
+"""Starts a sample run for an API call, and renders its verdict as an API response."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from node.features.editor.test_runs.sample_runs.queries import GetVerdict
 from node.telemetry.trace_ids import current_trace
 
 SAMPLE_TAG: Final = "sample"
-"""Beside TRIAL_TAG: what the sample is called, or `-`."""
+"""The execution tag, set in addition to `TEST_RUN_TAG`, that holds the sample's name or `-`."""
 
 _FLAG: Final[Json] = {"type": "boolean"}
 _NUMBERS: Final[Json] = {"type": "array", "items": {"type": "integer"}}
@@ -57,28 +57,29 @@ VERDICT_FIELDS: Final[dict[str, Json]] = {
     "edges": {**_NUMBERS, "description": "The places in the workflow's `edges` of those that were taken."},
     "unused": {**_TEXTS, "description": "Steps with a result in the sample that were not reached."},
 }
-"""Of the OpenAPI document."""
+"""The fields of a verdict in the OpenAPI document."""
 
 
 class SampleRunBuilder(BackgroundService):
-    """Whoever reads workflows and samples away from the node's event loop."""
+    """The interface of the service that parses workflows and samples outside the node's event loop."""
 
     async def on_sample(self, call: Call, workflow: bytes, sample: bytes) -> tuple[bytes, bytes]:
-        """(the definition of the trial, its encoded inputs). Raises ApiError for what is wrong with the two."""
+        """Return the test run's definition and encoded inputs. Raises `ApiError` for an invalid workflow or sample."""
         raise NotImplementedError
 
 
 async def start_sample_run(
     call: Call, workflow: bytes, sample: bytes, *, wait_s: float, name: str = "", key: str | None = None
 ) -> dict[str, Any]:
-    """Start it, as a workflow that the caller sends along; and its verdict, as `verdict_of` gives it.
+    """Start a sample run as an inline workflow of the caller, and return its verdict like `wait_for_verdict`.
 
-    `workflow` and `sample` are JSON. `name`: of the sample, for lists. `key`: an idempotency key."""
+    `workflow` and `sample` are JSON. `name` is the sample's name in execution lists. `key` is an idempotency key.
+    """
     approval_needed: AgreementNeeded | None = None
     try:
         await call.check_inline_workflow()
     except AgreementNeeded as error:
-        approval_needed = error  # nobody is asked to agree to what would be refused
+        approval_needed = error  # validate first, so that nobody is asked to approve an invalid request
     if call.node.level() < TEMPLATES_LEVEL:
         raise Conflict(
             f"a trial on a sample needs feature level {TEMPLATES_LEVEL} of the cluster: "
@@ -101,13 +102,16 @@ async def start_sample_run(
     [started] = await call.node.engine.start([request], wait_s=0.0)
     if isinstance(started, ThaiyyalError):
         raise started
-    if call.caller.carries:  # whoever has agreed to the call need not be allowed to read
+    if call.caller.carries:  # the approver of the change request may lack read permission
         return _pending_verdict(started.id, started.status)
     return await wait_for_verdict(call, started.id, wait_s=wait_s)
 
 
 async def wait_for_verdict(call: Call, execution_id: str, *, wait_s: float) -> dict[str, Any]:
-    """VERDICT_FIELDS, as data for JSON: at the end of the trial, or of the wait. Raises NotFound, Forbidden."""
+    """Wait up to `wait_s` for the run to end, and return the `VERDICT_FIELDS` as JSON data.
+
+    Raises `NotFound` or `Forbidden`.
+    """
     with with_read_permission(call):
         view = await call.node.engine.get(execution_id, wait_s=wait_s)
         if not {TEST_RUN_TAG, SAMPLE_TAG} <= view.tags.keys() or call.node.level() < TEMPLATES_LEVEL:
@@ -122,7 +126,7 @@ async def wait_for_verdict(call: Call, execution_id: str, *, wait_s: float) -> d
 
 
 def verdict_reply(verdict: dict[str, Any]) -> Reply:
-    """200 when the trial has ended, else 202."""
+    """Return the verdict with status 200 if the run has ended, and 202 otherwise."""
     return Reply(as_json(verdict), status=200 if verdict["status"] in TERMINAL else 202)
 
 
@@ -134,7 +138,7 @@ def _pending_verdict(execution_id: str, status: str) -> dict[str, Any]:
 
 @contextmanager
 def with_read_permission(call: Call) -> Iterator[None]:
-    """Whoever takes values of an execution reads it, whatever they go on to do."""
+    """Authorize the enclosed calls as reads, because using an execution's values for anything reads them."""
     caller = current_caller() or call.caller
     with acting_as(replace(caller, asks=Permission.READ.value) if caller.asks else caller):
         yield

@@ -1,4 +1,4 @@
-"""The execution of a trial on a sample, as its verdict needs it. Pure."""
+"""Converts the execution of a sample run to the form that its verdict is computed from. No I/O."""
 
 from __future__ import annotations
 
@@ -17,13 +17,16 @@ from node.language.v2.steps.control import caught_error
 from node.language.values import Value
 
 Results = Mapping[tuple[str, tuple[int, ...]], bytes]
-"""By step and path. The history has no values of the steps in loops."""
+"""Encoded results by (step ID, loop path). The history has no values for steps inside loops."""
 
 
 def read_finished_run(
     view: ExecutionView, results: Results, decode: Callable[[bytes], Value], text: Callable[[str], str] = str
 ) -> FinishedSampleRun:
-    """`view`: with its steps. `opened` and `text` give values and the texts of errors as they are to be read."""
+    """Combine an execution view, which must include its steps, with the step results.
+
+    `decode` and `text` convert stored values and error messages to their readable form.
+    """
 
     def readable_error(error: StepError) -> StepError:
         return replace(error, message=text(error.message))

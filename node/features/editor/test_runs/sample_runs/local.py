@@ -1,4 +1,4 @@
-"""A trial on a sample in this process: by the rules of a coordinator, without a node, a file or a connection."""
+"""Runs a workflow on a sample in this process, with the coordinator's rules but no node, disk or network."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from node.language.steps.base import Services, StepType
 from node.language.steps.registry import LEVEL1
 
 sample_run_s_max: Final = 300.0
-"""Then it fails with `timeout`. It is looked at between steps."""
+"""The time after which the run fails with `timeout`. It is checked between steps."""
 
 
 def run_sample(
@@ -42,8 +42,13 @@ def run_sample(
     step_types: Mapping[str, StepType] = NO_TYPES,
     before_task: Callable[[Task], None] = lambda task: None,
 ) -> SampleVerdict:
-    """Blocks, on an event loop of its own. `workflow`: JSON, or parsed. `step_types`: Python steps, of which the pure
-    ones run; `before_task` is called where they will. Raises LoadError for a workflow or a sample that is wrong."""
+    """Run the workflow on the sample and return the verdict. Blocks, using its own event loop.
+
+    `workflow` is JSON text or parsed JSON. `step_types` holds the Python steps, of which only the pure ones run.
+    `before_task` is called before each task, in the context where its steps run.
+
+    Raises `LoadError` if the workflow or the sample is invalid.
+    """
     text = json.dumps(workflow) if isinstance(workflow, Mapping) else workflow
     tree = parse_workflow_json(text.encode("utf-8", "replace") if isinstance(text, str) else text)
     test_run = build_sample_run(tree, read_sample(sample), step_types)

@@ -1,4 +1,4 @@
-"""What is asked of a trial on a sample. From feature level 16 on."""
+"""Leader queries for test runs on a sample. They require cluster feature level 16."""
 
 from __future__ import annotations
 
@@ -14,23 +14,29 @@ if TYPE_CHECKING:
 
 
 class VerdictResponse(Struct, frozen=True, array_like=True):
-    """`on_record`: the rows and classes of marked values that went into it, which need no second record."""
+    """An encoded verdict.
+
+    `on_record` lists the rows and data classes of the classified values that were read for it, which need not be
+    audited again.
+    """
 
     outcome: BigValue
     on_record: list[tuple[Plain, str]]
 
 
 class GetVerdict(Query[VerdictResponse], frozen=True):
-    """Of one that has ended. Raises NotFound, NotRecorded, Forbidden and Overloaded."""
+    """Returns the verdict of a finished sample run.
+
+    Raises `NotFound`, `NotRecorded`, `Forbidden` or `Overloaded`.
+    """
 
     method = "engine.verdict"
     asked_by = "any node"
     execution_id: str
 
     async def execute(self, leader: Coordinator) -> VerdictResponse:
-        from node.features.editor.test_runs.sample_runs.recorded_verdict import (
-            ComputeVerdict,  # most nodes never judge one
-        )
+        # lazy: most nodes never need it
+        from node.features.editor.test_runs.sample_runs.recorded_verdict import ComputeVerdict
 
         outcome, _, on_record = await leader.replays.compute(ComputeVerdict(self.execution_id))
         return VerdictResponse(outcome, on_record)

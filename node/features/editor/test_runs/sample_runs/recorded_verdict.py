@@ -1,4 +1,7 @@
-"""The verdict of a trial that a cluster has run: from its recording, which alone has the results of steps in loops."""
+"""Computes the verdict of a sample run on a cluster from its recording.
+
+Only the recording has the results of steps inside loops.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ _SAMPLE_FIELD_TYPES: Final[dict[str, Any]] = {"results": dict, "expect": list, "
 
 
 class ComputeVerdict(RecordingJob[bytes], frozen=True, tag="JudgeTrial"):
-    """Of one that has ended. The answer is `Outcome.as_value()`, sealed."""
+    """A job that evaluates a finished sample run. It returns `SampleVerdict.as_value()`, encrypted."""
 
     def execute(self, reading: RecordingReader) -> bytes:
         timeline = reading.timeline(self.id)
@@ -38,14 +41,14 @@ class ComputeVerdict(RecordingJob[bytes], frozen=True, tag="JudgeTrial"):
         return reading.encrypt(build_verdict(reading.plan(definition.payload), sample, ended).as_value())
 
     def _check_unmasked(self, reading: RecordingReader) -> None:
-        """Two masks are equal whatever they stand for."""
+        """Raise `Forbidden` if any value is masked, because different values can have equal masks."""
         if reading.masked:
             masks = ", ".join(sorted(reading.masked))
             raise Forbidden(f"values of trial {self.id} are masked for you ({masks}), and cannot be compared")
 
 
 def _is_sample(given: Value) -> bool:
-    """Anybody may start an execution with an input of that name."""
+    """Return whether the value has the shape of a sample. Anyone can pass an input with that name."""
     return type(given) is dict and all(
         name in given and isinstance(given[name], kind) for name, kind in _SAMPLE_FIELD_TYPES.items()
     )

@@ -1,8 +1,9 @@
-"""A file of Airflow as workflows, one for each DAG. It is a program, and is read with `ast`, never run.
+"""Converts an Airflow file to one workflow for each DAG. The file is analyzed with `ast`, and is never run.
 
-`walk.py` goes through it, and `library.py` knows what Airflow's calls do: together they find the DAGs of `model.py`.
-`tasks.py`, `rules.py` and `settings.py` make workflows of these, and `stubs.py` a package of their Python.
-`versions.py` tells Airflow 2 from Airflow 3, and `dates.py` translates the logical date, which depends on the version.
+Start with `interpreter.py`, which walks the file, and `library.py`, which models Airflow's calls. Together they build
+the DAGs of `model.py`. `tasks.py`, `trigger_rules.py` and `settings.py` convert the DAGs to workflows, and `stubs.py`
+generates a package for their Python code. `versions.py` distinguishes Airflow 2 from Airflow 3, and `dates.py`
+translates the logical date, which depends on the version.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ def recognises(parsed: Any) -> bool:
 
 
 def imported(parsed: str, name: str) -> ImportResult:
-    """Raises NotImportable."""
+    """Convert the source code of an Airflow file. Raises `NotImportable`."""
     try:
         return _convert_file(parsed, name)
     except RecursionError:
@@ -137,7 +138,7 @@ def _convert_dag(
     for first, second in pairwise(stops):
         flow.edge(first, second)
     for task, step in ids.items():
-        if stops and not task.upstream:  # the graph may lack something, so none of it runs
+        if stops and not task.upstream:  # the graph may be incomplete, so block all of it
             flow.edge(stops[-1], step)
     if not flow.steps:
         flow.step("nothing", "expression", {"expression": "null"})

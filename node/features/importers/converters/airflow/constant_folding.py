@@ -1,4 +1,7 @@
-"""Reckoning with constants: operators, and a few functions and methods. Each result is small, or is refused."""
+"""Evaluates operators and a few functions and methods on constants.
+
+Every function raises `NotConstantError` if its result is unknown or too large.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +17,14 @@ from typing import Any, Final, NamedTuple
 from node.features.importers.converters.airflow.model import UnresolvedValue
 
 LENGTH_MAX: Final = 10_000
-"""Of a list, a dictionary or a text that is computed."""
+"""The maximum length of a computed list, dictionary or string."""
 _NUMBER_MAX: Final = 10**18
 _SCALARS: Final = (str, int, float, bool, type(None), timedelta, PurePosixPath)
 _WIDE: Final = re.compile(r"[0-9]{3}|\*")
 
 
 class NotConstantError(Exception):
-    """It cannot be told without running the file."""
+    """The value cannot be determined without running the file."""
 
 
 class ZonedDateTime(NamedTuple):
@@ -50,7 +53,6 @@ _STRING_METHODS: Final = frozenset(
 
 
 def is_true(value: Any) -> bool:
-    """Raises NotKnown, as all here do."""
     if isinstance(value, UnresolvedValue):
         raise NotConstantError
     return bool(value)
@@ -173,7 +175,7 @@ def _require_scalars(*values: Any) -> None:
 
 
 def _check_format_width(form: str, begin: str) -> str:
-    """A format that pads to no great width."""
+    """Return the format string, or raise `NotConstantError` if it could pad to a large width."""
     if len(form) > 1000 or any(_WIDE.search(each) for each in re.findall(rf"{begin}[^A-Za-z]*", form)):
         raise NotConstantError
     return form

@@ -1,4 +1,4 @@
-"""What comes before what: `>>`, `chain` and the others, as Airflow applies them to tasks, lists, groups and labels."""
+"""Applies Airflow's dependency operators, such as `>>` and `chain`, to tasks, lists, groups and labels."""
 
 from __future__ import annotations
 
@@ -16,7 +16,11 @@ from node.features.importers.converters.airflow.model import (
 
 
 class TaskDependencies:
-    """`spend`: is told of the work. `joined`: of each edge. `lost`: of each end of one that is not known."""
+    """Adds dependencies between tasks.
+
+    It calls `spend` with the amount of work done, `on_edge` for each edge, and `on_unresolved` for each end of an edge
+    that is unknown.
+    """
 
     def __init__(
         self,
@@ -29,7 +33,7 @@ class TaskDependencies:
         self._on_unresolved = on_unresolved
 
     def join(self, first: Any, second: Any, label: str = "") -> None:
-        """`first >> second`."""
+        """Apply `first >> second`."""
         if isinstance(first, EdgeLabel):
             first.downstream.append(second)
             self.join(
@@ -59,7 +63,7 @@ class TaskDependencies:
                         after.dag.labels[before, after] = label
 
     def chain(self, parts: Sequence[Any]) -> None:
-        """Two lists are joined element by element."""
+        """Apply `chain`, which connects two adjacent lists element by element."""
         for first, second in pairwise(parts):
             if isinstance(first, (list, tuple)) and isinstance(second, (list, tuple)):
                 if len(first) != len(second):
@@ -74,7 +78,7 @@ class TaskDependencies:
                 self.join(first, second)
 
     def between(self, context_tasks: Sequence[AirflowTask], tasks: Sequence[AirflowTask]) -> None:
-        """`with teardown:` or `with setup:` puts the tasks of its block between the two."""
+        """Put the tasks of a `with setup:` or `with teardown:` block between the setup and the teardown."""
         setups = [each for task in context_tasks for each in (task, *task.upstream) if each.role == "setup"]
         teardowns = [
             each for task in context_tasks for each in (task, *task.downstream) if each.role == "teardown"
@@ -108,7 +112,7 @@ def roots_of(group: AirflowTaskGroup) -> list[AirflowTask]:
 
 
 def _leaves_of(group: AirflowTaskGroup) -> list[AirflowTask]:
-    """What follows a group does not wait for its teardowns."""
+    """Return the group's last tasks. Teardowns are excluded, because downstream tasks do not wait for them."""
     inside = set(group.tasks)
     ends = [task for task in group.tasks if inside.isdisjoint(task.downstream)]
     seen = set(ends)

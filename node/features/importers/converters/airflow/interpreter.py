@@ -1,7 +1,7 @@
-"""Goes through the statements of a file as Python would, with constants as far as they are known. Nothing is run.
+"""An abstract interpreter that follows a file's statements and propagates constants, without running any code.
 
-Where a condition or a loop depends on what is not known, each of its blocks is gone through once, *in doubt*: what it
-adds to a DAG is reported, and what it assigns is unknown afterwards. The bodies of tasks are never entered.
+A condition or loop that depends on an unknown value is *unresolved*. Each of its blocks is visited once. Anything that
+they add to a DAG is reported, and any variable that they assign is unknown afterwards. Task bodies are never entered.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _AIRFLOW_TYPES: Final = (Dag, AirflowTaskGroup, AirflowTask, XComArg, EdgeLabel,
 
 
 class _BlockExit(Exception):
-    """`return`, `break` or `continue`."""
+    """Signals a `return`, `break` or `continue`."""
 
     def __init__(self, node: ast.stmt, value: Any = None) -> None:
         self.node = node
@@ -43,7 +43,7 @@ class _BlockExit(Exception):
 
 
 class DagFileInterpreter:
-    """`library` has what was found. Raises NotImportable."""
+    """Interprets a file on construction, and leaves the results in `library`. Raises `NotImportable`."""
 
     def __init__(self, source: DagSource, name: str) -> None:
         self.library = AirflowLibrary(source, self._function)
@@ -161,7 +161,7 @@ class DagFileInterpreter:
         self._block(node.orelse, scope)
 
     def _visit_unresolved(self, node: ast.AST, blocks: Sequence[Sequence[ast.stmt]], scope: Scope) -> None:
-        """Blocks of which it is not known whether they run. One that leaves puts what follows in doubt too."""
+        """Visit blocks that may or may not run. If one exits early, the code after it is unresolved too."""
         assigned: set[str] = set()
         leaves = False
         with self._unresolved_block(node):
@@ -182,7 +182,7 @@ class DagFileInterpreter:
 
     @contextmanager
     def _unresolved_block(self, node: ast.AST) -> Iterator[None]:
-        """A list or dictionary that is changed meanwhile is unknown afterwards."""
+        """Treat the block as unresolved. A list or dictionary that is modified in it is unknown afterwards."""
         count = len(self._changed)
         with self._restore_unresolved():
             self.library.unresolved_blocks.append(node)
@@ -229,7 +229,7 @@ class DagFileInterpreter:
         return UnresolvedValue(node) if id(value) in self._unresolved_containers else value
 
     def _evaluate(self, node: ast.expr, scope: Scope) -> Any:
-        """Raises NotKnown."""
+        """Evaluate an expression, or raise `NotConstantError`."""
         match node:
             case ast.Constant(value):
                 return constant_folding.check_literal(value)
@@ -335,7 +335,7 @@ class DagFileInterpreter:
         return found
 
     def _mapping(self, pairs: Sequence[tuple[Any, bool, ast.expr]], scope: Scope) -> dict[Any, Any]:
-        """Each pair: the key, whether it is `**`, and the value. What is not known stands under `**`."""
+        """Build a dictionary from (key, is `**`, value) triples. Unresolved entries go under the key `**`."""
         found: dict[Any, Any] = {}
         for key, is_spread, part in pairs:
             value = self._value(part, scope)
@@ -446,7 +446,7 @@ def _attribute(node: ast.expr, owner: Any, name: str) -> Any:
     match owner, name:
         case UnresolvedValue(last="TriggerRule", arguments=None), _:
             return name.lower()
-        case str(), "value":  # of such a rule
+        case str(), "value":  # `.value` of a `TriggerRule` member
             return owner
         case UnresolvedValue(name=str(first), arguments=None), _ if first:
             return UnresolvedValue(node, f"{first[:200]}.{name}")

@@ -1,4 +1,4 @@
-"""What Airflow's own classes, decorators and functions do to a DAG when a file calls them."""
+"""Models the effect of Airflow's classes, decorators and functions on a DAG."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from node.features.importers.converters.builder import STEPS_MAX, WORKFLOWS_MAX
 from node.features.importers.converters.report import NotImportable, Verdict
 
 WORK_MAX: Final = 1_000_000
-"""Statements, expressions, elements and edges that reading one file may go through."""
+"""The maximum number of statements, expressions, elements and edges that are processed for one file."""
 
 _DECORATOR: Final = re.compile(r"airflow\.(?:\w+\.)*?(dag|task_group|setup|teardown|asset|task(?:\.\w+)?)")
 _MAKES_NO_TASKS: Final = frozenset(
@@ -41,10 +41,10 @@ FunctionEvaluator = Callable[[PythonDefinition, list[Any], dict[str, Any]], Any]
 
 
 class AirflowLibrary:
-    """Owns the DAGs of a file while it is read.
+    """Collects the DAGs of a file while the file is interpreted.
 
-    `call`: reads a function of the file. `doubts`: the conditions and loops around this place whose course is not
-    known. `remarks`: of no DAG in particular.
+    `call` evaluates a function that the file defines. `unresolved_blocks` holds the enclosing conditions and loops that
+    could not be evaluated. `remarks` holds the remarks that belong to no particular DAG.
     """
 
     def __init__(self, source: DagSource, call: FunctionEvaluator) -> None:
@@ -72,7 +72,7 @@ class AirflowLibrary:
 
     @contextmanager
     def inside(self, value: Any) -> Iterator[None]:
-        """`with value:`"""
+        """Model the block of a `with value:` statement."""
         count = len(self.tasks)
         is_opened = isinstance(value, (Dag, AirflowTaskGroup))
         if is_opened:
@@ -93,7 +93,7 @@ class AirflowLibrary:
             )
 
     def call(self, node: ast.AST, callee: Any, arguments: list[Any], options: dict[str, Any]) -> Any:
-        """Of anything but a plain function of the file."""
+        """Evaluate a call of anything other than a plain function that the file defines."""
         self.current_node = node
         if isinstance(callee, AirflowFactory):
             return self._call_factory(callee, arguments, options)
@@ -117,7 +117,7 @@ class AirflowLibrary:
     def unknown(
         self, node: ast.AST, name: str, arguments: list[Any], options: dict[str, Any]
     ) -> UnresolvedValue:
-        """The result of a call of code that is not in the file."""
+        """Return the result of calling code outside the file, and report if that code could affect a DAG."""
         given = [arguments, options]
         is_foreign = name.partition(".")[0] not in _MAKES_NO_TASKS and ("." in name or not name)
         if is_foreign and any(
@@ -138,7 +138,7 @@ class AirflowLibrary:
     def method(
         self, node: ast.AST, owner: Any, name: str, arguments: list[Any], options: dict[str, Any]
     ) -> Any:
-        """Of a task, a group, a DAG, a label, or what makes one."""
+        """Evaluate a method call on a task, group, DAG or label, or on a factory for one of these."""
         self.current_node = node
         match owner, name, [*arguments, *options.values()]:
             case _, "set_downstream" | "set_upstream", [other, *label]:
@@ -174,7 +174,7 @@ class AirflowLibrary:
         return UnresolvedValue(node)
 
     def remark(self, node: ast.AST, verdict: Verdict, how: str, about: Any = None) -> None:
-        """To the DAG of `about`, or else to the open one."""
+        """Add a remark to the DAG that `about` belongs to, or else to the current DAG."""
         dags = [
             each if isinstance(each, Dag) else getattr(getattr(each, "task", each), "dag", None)
             for each in self._parts(about)
@@ -183,7 +183,7 @@ class AirflowLibrary:
         (dag.remarks if dag else self.remarks)[SourceRemark(node, verdict, how)] = None
 
     def _call_airflow(self, name: str, arguments: list[Any], options: dict[str, Any]) -> Any:
-        """None for what has nothing to do with tasks and their order."""
+        """Evaluate a call of Airflow's API. Return None if it does not concern tasks or their dependencies."""
         match name, [*arguments, *options.values()]:
             case "DAG", _:
                 return self._new_dag(dict(zip(("dag_id", "description"), arguments, strict=False)) | options)
@@ -362,7 +362,7 @@ class AirflowLibrary:
             self._report_unresolved(dag)
 
     def _connected_orphans(self, task: AirflowTask) -> list[AirflowTask]:
-        """Those without a DAG that edges join to one without."""
+        """Return the other tasks without a DAG that are connected to `task`, which has no DAG either."""
         found, seen = [task], {task}
         for each in found:
             new = [
@@ -410,13 +410,13 @@ class AirflowLibrary:
         )
 
     def _text(self, value: Any) -> str:
-        """An id, or the code that would give it."""
+        """Return the value as an id, or its source code if it could not be evaluated."""
         if isinstance(value, UnresolvedValue):
             return self._source.snippet(value.node)[:250]
         return value[:250] if isinstance(value, str) else "unnamed"
 
     def _unique_id(self, name: str, taken: dict[str, Any]) -> str:
-        """`load`, `load__1`, `load__2`."""
+        """Return an id that is not in `taken`: `load`, then `load__1`, then `load__2`."""
         stem = re.sub(r"__\d+$", "", name)
         while name in taken:
             number = self._numbers[id(taken), stem] = self._numbers.get((id(taken), stem), 0) + 1
@@ -437,7 +437,7 @@ class AirflowLibrary:
 
 
 def bind_arguments(code: PythonDefinition, arguments: list[Any]) -> dict[str, Any]:
-    """The arguments of a call under the names of the parameters; those beyond them as one list."""
+    """Map positional arguments to parameter names. Extra arguments are collected in one list."""
     if isinstance(code.node, ast.ClassDef):
         return {}
     names = [each.arg for each in (*code.node.args.posonlyargs, *code.node.args.args)]
@@ -448,7 +448,7 @@ def bind_arguments(code: PythonDefinition, arguments: list[Any]) -> dict[str, An
 
 
 def _echo(code: PythonDefinition) -> ast.Lambda:
-    """A function with the same parameters, which gives their values by their names."""
+    """Return a lambda with the same parameters as `code` that returns its arguments as a dictionary."""
     assert not isinstance(code.node, ast.ClassDef)
     names = [
         each.arg for each in (*code.node.args.posonlyargs, *code.node.args.args, *code.node.args.kwonlyargs)

@@ -1,4 +1,4 @@
-"""What reading a file finds: DAGs, their groups and tasks, and the values that names stand for on the way."""
+"""The DAGs, groups and tasks found in an Airflow file, and the abstract values that the interpreter uses."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ Role = Literal["work", "setup", "teardown"]
 
 @dataclass(eq=False)
 class UnresolvedValue:
-    """What only running the file would tell. `name`: dotted, of what is imported, or of what was called to make it."""
+    """A value that cannot be determined without running the file.
+
+    `name` is the dotted name of the imported object, or of the callable that produced the value.
+    """
 
     node: ast.AST
     name: str = ""
@@ -31,7 +34,7 @@ class UnresolvedValue:
 
 @dataclass(eq=False)
 class PythonDefinition:
-    """A function or class of the file. `bases`: the last names of a class's."""
+    """A function or class that the file defines. `bases` holds the unqualified names of a class's bases."""
 
     node: Code
     scope: Scope
@@ -44,8 +47,10 @@ class PythonDefinition:
 
 @dataclass(eq=False)
 class AirflowFactory:
-    """What makes a task, a group or a DAG when it is called. `kind`: as it is written, `@task.branch`,
-    `BashOperator`."""
+    """A callable that creates a task, a group or a DAG.
+
+    `kind` is its name in the source, such as `@task.branch` or `BashOperator`.
+    """
 
     kind: str
     code: PythonDefinition | None = None
@@ -55,7 +60,7 @@ class AirflowFactory:
 
 @dataclass(frozen=True)
 class SourceRemark:
-    """For the report, about a line of the file."""
+    """A note about one line of the file, for the import report."""
 
     node: ast.AST
     verdict: Verdict
@@ -75,7 +80,11 @@ class Dag:
 
 @dataclass(eq=False)
 class AirflowTaskGroup:
-    """`prefix`: of the ids in it. `tasks`: with those of inner groups. `before`: what it was put behind."""
+    """A task group.
+
+    `prefix` is prepended to the ids of its members. `tasks` includes the tasks of nested groups. `before` holds the
+    tasks that are upstream of the group.
+    """
 
     dag: Dag
     id: str
@@ -88,7 +97,11 @@ class AirflowTaskGroup:
 
 @dataclass(eq=False)
 class AirflowTask:
-    """`options`: of the operator, with default_args. `arguments`: of its code. `mapped`: those that it expands over."""
+    """A task of a DAG.
+
+    `options` are the operator's options, merged with `default_args`. `arguments` are passed to its code. `mapped` holds
+    the arguments that it expands over.
+    """
 
     id: str
     kind: str
@@ -108,7 +121,7 @@ class AirflowTask:
 
 @dataclass(eq=False)
 class XComArg:
-    """The result of a task, or the part of it under `key`: an XComArg."""
+    """A reference to a task's result, or to the part of it under `key`."""
 
     task: AirflowTask
     key: Any = None
@@ -116,14 +129,14 @@ class XComArg:
 
 @dataclass(eq=False)
 class DagParameter:
-    """Of a function with `@dag`."""
+    """A parameter of a function that is decorated with `@dag`."""
 
     name: str
 
 
 @dataclass(eq=False)
 class EdgeLabel:
-    """On an edge, with what it has been joined to so far."""
+    """An edge label, with the values that have been connected to it so far."""
 
     text: str
     upstream: list[Any] = field(default_factory=list)
@@ -131,7 +144,7 @@ class EdgeLabel:
 
 
 def relatives(task: AirflowTask, side: Literal["upstream", "downstream"]) -> list[AirflowTask]:
-    """However far away."""
+    """Return all direct and indirect upstream or downstream tasks."""
     found, seen = [task], {task}
     for each in found:
         new = [other for other in getattr(each, side) if other not in seen]
@@ -141,7 +154,7 @@ def relatives(task: AirflowTask, side: Literal["upstream", "downstream"]) -> lis
 
 
 def walk_values(value: Any) -> Iterator[Any]:
-    """It, and all that is in it; what is there several times comes once."""
+    """Yield the value and everything nested in it. A container that occurs several times is visited once."""
     waiting, seen = [value], set()
     for each in waiting:
         if not isinstance(each, (list, tuple, dict, UnresolvedValue)):

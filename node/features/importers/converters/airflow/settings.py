@@ -1,4 +1,4 @@
-"""What a DAG says beside its tasks: parameters, its schedule, and the rest."""
+"""Converts a DAG's parameters, schedule and other settings."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.time_zones import zone_of
 
 VALUES_MAX: Final = 10_000
-"""In one constant, which may hold the same list many times."""
+"""The maximum number of values in one constant, which may contain the same list many times."""
 DISPLAY_OPTIONS: Final = frozenset(
     {
         "doc",
@@ -36,7 +36,7 @@ DISPLAY_OPTIONS: Final = frozenset(
     }
     | {"dag_display_name", "task_display_name", "default_view", "orientation", "ui_color", "ui_fgcolor"}
 )
-"""Options that change no run."""
+"""Options that do not affect a run."""
 
 _SCHEDULES: Final = ("schedule", "schedule_interval", "timetable")
 _READ_ELSEWHERE: Final = frozenset({"default_args", "params", "catchup", "max_active_runs", *_SCHEDULES})
@@ -57,7 +57,10 @@ _TYPES: Final = {
 
 
 def to_json_value(value: Any, other: Any = None) -> Any:
-    """As JSON. `other`: is given each text and what is no constant. Raises NotKnown."""
+    """Convert the value to JSON, or raise `NotConstantError`.
+
+    If `other` is given, it is applied to each string and to each value that is not a JSON constant.
+    """
     left = VALUES_MAX
 
     def convert(each: Any, depth: int) -> Any:
@@ -94,7 +97,7 @@ def seconds_of(value: Any) -> float | None:
 
 
 def unsupported_options(options: Mapping[str, Any], read: frozenset[str]) -> list[str]:
-    """The options that are switched on, and have no counterpart."""
+    """Return the names of the options that are enabled but have no equivalent."""
     return [
         name
         for name, value in options.items()
@@ -142,7 +145,7 @@ def _parameters(flow: FlowBuilder, dag: Dag) -> None:
 
 
 def _input_declaration(schema: dict[str, Any]) -> tuple[Tree, list[str]]:
-    """An input, and the keys of the schema that it has not."""
+    """Return the input declaration for a parameter, and the schema keys that it does not preserve."""
     kind = schema.pop("type", None)
     declared: Tree = {
         "type": "number" if kind == "integer" else kind if kind in list(_TYPES.values()) else "any"
@@ -243,7 +246,7 @@ def _date_inputs(given: Any, when: Tree, version: Version, differences: list[str
 
 
 def _when(given: Any, start: Any) -> tuple[Tree | None, list[str]]:
-    """The `when` of a schedule and how it differs; or None, and why."""
+    """Return the schedule's `when` and its differences from Airflow, or None and the reason it is unsupported."""
     differences = []
     zone = start.zone if isinstance(start, ZonedDateTime) else "UTC"
     if isinstance(start, UnresolvedValue):

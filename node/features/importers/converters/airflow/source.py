@@ -1,4 +1,4 @@
-"""The text of a file as a tree, without the passwords that are written in it."""
+"""Parses an Airflow file into a syntax tree, with hard-coded credentials removed."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.features.importers.converters.credentials import is_key_constant
 from node.features.importers.converters.report import NotImportable
 
 CHARS_MAX: Final = 1024 * 1024
-"""The tree of a text takes some hundred times its size."""
+"""The size limit of a file. A syntax tree takes a few hundred times the memory of its source."""
 SNIPPET_CHARS_MAX: Final = 4000
 
 _SECRET_NAME: Final = re.compile(
@@ -22,7 +22,11 @@ _SECRET_NAME: Final = re.compile(
 
 
 class DagSource:
-    """`secrets`: the names under which texts stood that are left out. Raises NotImportable."""
+    """The parsed source of an Airflow file.
+
+    `secrets` names the string literals that were redacted. Raises `NotImportable` if the file is too large or is not
+    valid Python.
+    """
 
     def __init__(self, text: str) -> None:
         if len(text) > CHARS_MAX:
@@ -46,13 +50,13 @@ class DagSource:
         self._snippets: dict[ast.AST, str] = {}
 
     def snippet(self, node: ast.AST) -> str:
-        """How it begins, without comments."""
+        """Return the start of the node's source code, without comments."""
         if node not in self._snippets:
             self._snippets[node] = ast.unparse(node)[:SNIPPET_CHARS_MAX]
         return self._snippets[node]
 
     def lines_of(self, node: ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef | ast.Lambda) -> list[str]:
-        """As they are written, with decorators, and without the indentation of the first."""
+        """Return the definition's original lines, including decorators, without the first line's indentation."""
         first = min(each.lineno for each in (node, *getattr(node, "decorator_list", ())))
         lines = self._lines[first - 1 : node.end_lineno]
         indentation = lines[0][: len(lines[0]) - len(lines[0].lstrip())]
@@ -82,7 +86,10 @@ def _is_secret(name: str, value: ast.expr) -> bool:
 
 
 def _named_values(tree: ast.AST) -> Iterator[tuple[str, ast.expr]]:
-    """Of assignments, arguments, defaults and dictionaries; not inside f-strings, whose places are not exact."""
+    """Yield the name and value of each assignment, keyword argument, default and dictionary entry.
+
+    F-strings are skipped, because source positions inside them are inexact.
+    """
     waiting = [tree]
     for node in waiting:
         if not isinstance(node, ast.JoinedStr):

@@ -1,4 +1,4 @@
-"""The package that has a stub for each piece of Python, laid out as `packages new` does."""
+"""Generates a step package with a stub for each Python callable, in the layout of `packages new`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.features.importers.converters.report import NOT_CARRIED_OVER, NotImpor
 
 MODULE_CHARS_MAX: Final = 8 * 1024 * 1024
 _RESERVED_NAMES: Final = ("ctx", "connection", "label", "sql", "command", "step_type")
-"""They mean something of their own to a step."""
+"""Names that have a special meaning in a step."""
 
 _MODULE: Final = '''"""The Python of the DAGs: stubs, which fail until they are filled in."""
 
@@ -74,7 +74,7 @@ class _Stub:
 
 
 class StubPackage:
-    """`package`: the word before the point in the types of its steps, and its folder."""
+    """Collects the stubs of one file. `package` is both the prefix of their step types and the folder name."""
 
     def __init__(self, source: DagSource, name: str) -> None:
         self.package = UniqueNameGenerator(fallback_prefix="dag").new(name)[:40].rstrip("_") + "_tasks"
@@ -86,7 +86,7 @@ class StubPackage:
     def step_of(
         self, code: PythonDefinition, about: str, arguments: Iterable[str]
     ) -> tuple[str, dict[str, str]]:
-        """The type of its step, and the fields of that by the names of the arguments."""
+        """Return the step type of the stub for `code`, and a map from argument names to its field names."""
         if code.node not in self._stubs:
             self._stubs[code.node] = _Stub(
                 _unique_identifier(self._names, code.name, "step"), about, _constants(code)
@@ -98,7 +98,7 @@ class StubPackage:
         return f"{self.package}.{stub.name}", stub.fields
 
     def files(self) -> dict[str, str]:
-        """None without a stub. Raises NotImportable."""
+        """Return the package's files, if there are any stubs. Raises `NotImportable` if they are too large."""
         if not self._stubs:
             return {}
         module = _MODULE

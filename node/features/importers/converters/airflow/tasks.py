@@ -1,4 +1,4 @@
-"""One task as its steps: a counterpart, a stub, or a step that fails."""
+"""Converts an Airflow task to an equivalent step, a stub or a failing placeholder."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ _BASE_OPERATOR_OPTIONS: Final = re.compile(
     "depends_on_past|wait_for_.*|pool.*|priority_weight|weight_rule|queue|email.*|sla|on_.*_callback|(in|out)lets"
     "|(pre|post)_execute|executor.*|max_active_tis.*|retry_policy|run_as_user|end_date|params|map_index_template"
 )
-"""Options of all operators, where others are arguments of one."""
+"""Options that every operator accepts, as opposed to the arguments of a specific operator."""
 _JINJA: Final = re.compile(
     rf"\{{\{{\s*(?:params\.([A-Za-z_]\w*)|(run_id)|({'|'.join(DATE_NAMES)})(?:\s*\|\s*({'|'.join(DATE_FILTERS)}))?)\s*\}}\}}",
     re.ASCII,
@@ -81,7 +81,11 @@ BranchKind = Literal["", "branch", "short_circuit"]
 
 @dataclass
 class ConvertedTask:
-    """`step`: does the work, or is the loop around that. `port`: by which it goes on. `result`: an expression."""
+    """The steps that a task was converted to.
+
+    `step` does the work, or is the loop around it. Downstream edges leave from `port`. `result` is an expression for
+    the task's result.
+    """
 
     step: str
     port: str
@@ -92,7 +96,7 @@ class ConvertedTask:
 
 
 def branch_kind(task: AirflowTask) -> BranchKind:
-    """How its result decides which tasks run."""
+    """Return how the task's result selects the downstream tasks that run."""
     names = " ".join((task.kind, *(task.code.bases if task.code else ()))).lower().replace("_", "")
     if "shortcircuit" in names or "latestonly" in names:
         return "short_circuit"
@@ -100,7 +104,7 @@ def branch_kind(task: AirflowTask) -> BranchKind:
 
 
 class AirflowTaskConverter:
-    """Of one DAG. `made`: of the tasks so far; those that one reads come before it."""
+    """Converts the tasks of one DAG. A task must be added after the tasks whose results it reads."""
 
     def __init__(
         self,
@@ -118,7 +122,7 @@ class AirflowTaskConverter:
         self._workflow_ids = workflow_ids
 
     def add(self, task: AirflowTask, step: str) -> ConvertedTask:
-        """Without edges to other tasks."""
+        """Add the task's steps, without edges to other tasks."""
         converted = self.converted[task] = ConvertedTask(step, "", f"node.{step}", [step])
         mapped_arguments: dict[str, str] = {}
         if task.mapped:
@@ -169,7 +173,7 @@ class AirflowTaskConverter:
     def _step(
         self, task: AirflowTask, converted: ConvertedTask, mapped_arguments: dict[str, str]
     ) -> tuple[str, Tree, frozenset[str]]:
-        """Its type and data, and the options that are in them."""
+        """Return the step's type, its data, and the names of the options that they cover."""
         options = task.options
         specific = {
             name
@@ -273,7 +277,7 @@ class AirflowTaskConverter:
         return kind, {fields[name]: value for name, value in values.items()}
 
     def _loop(self, task: AirflowTask, converted: ConvertedTask) -> dict[str, str]:
-        """Over all combinations of what it expands; the expressions of these in the body."""
+        """Add a loop over all combinations of the mapped arguments, and return each one's expression in the body."""
         lists = {name: self._expression(value, converted) for name, value in task.mapped.items()}
         first, *others = lists.values()
         items = f"{first}.map(each => [each])" if others else first
@@ -302,7 +306,7 @@ class AirflowTaskConverter:
         return "inputs.expand"
 
     def _field(self, value: Any, converted: ConvertedTask) -> Any:
-        """Translate a string or a value that is not JSON into a field of a step. Raises NotKnown."""
+        """Translate a string or a non-JSON value into a step field. Raises `NotConstantError`."""
         if isinstance(value, str):
             return _convert_jinja(value, converted, self._defaults)
         if isinstance(value, (XComArg, DagParameter)):
@@ -336,7 +340,7 @@ class AirflowTaskConverter:
 
 
 def _parameters(code: PythonDefinition) -> list[str]:
-    """Of a function, or of a class's `__init__`."""
+    """Return the parameter names of a function, or of a class's `__init__`."""
     node = code.node
     if isinstance(node, ast.ClassDef):
         found = [

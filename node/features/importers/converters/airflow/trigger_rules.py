@@ -1,8 +1,10 @@
-"""Trigger rules and branches as edges.
+"""Converts Airflow's trigger rules and branches to edges.
 
-A step of ours runs when one edge is live, and a failure ends the execution. That is enough for a DAG whose rules only
-ask for success: a task that needs all of several edges gets a count before it. In any other DAG each task gets a step
-that always runs and says how it has ended, and its rule is a `switch` over those of the tasks before it.
+A Thaiyyal step runs if one incoming edge is live, and a failure ends the execution. That is enough for a DAG whose
+rules only require success: a task that needs all of several edges is preceded by a step that counts them.
+
+In any other DAG, each task gets a status step that always runs and returns the task's final state. A trigger rule
+becomes a `switch` over the status steps of the upstream tasks.
 """
 
 from __future__ import annotations
@@ -39,13 +41,16 @@ RULES: Final[Mapping[str, tuple[Sequence[tuple[str, str]], str]]] = {
     "none_skipped": ([(_SKIPPED, "skipped")], "run"),
     "always": ([], "run"),
 }
-"""The first of its conditions that holds says what becomes of a task, else the last word. ENDS: of the tasks before."""
+"""The (condition, outcome) pairs and the default outcome of each trigger rule.
+
+The first true condition decides. `ENDS` stands for the final states of the upstream tasks.
+"""
 _OLD_NAMES: Final = {"none_failed_or_skipped": "none_failed_min_one_success", "dummy": "always"}
 _EARLY_START_RULES: Final = ("one_success", "one_failed", "one_done", "always")
 
 
 def rule_of(task: AirflowTask) -> str:
-    """Empty where it is not known."""
+    """Return the task's trigger rule, or an empty string if it is unknown."""
     if task.role == "teardown":
         return "all_done_setup_success"
     rule = task.options.get("trigger_rule", "all_success")
@@ -54,7 +59,7 @@ def rule_of(task: AirflowTask) -> str:
 
 
 def needs_status_steps(dag: Dag) -> bool:
-    """Is there a rule that edges alone cannot say?"""
+    """Return whether the DAG has a trigger rule that edges alone cannot express."""
     has_circuit = any(branch_kind(task) == "short_circuit" for task in dag.tasks.values())
     for task in dag.tasks.values():
         follows_branch = has_circuit or any(map(branch_kind, task.upstream))
@@ -69,7 +74,7 @@ def needs_status_steps(dag: Dag) -> bool:
 
 
 def join_by_edges(flow: FlowBuilder, converted: Mapping[AirflowTask, ConvertedTask]) -> None:
-    """`made`: each task behind those before it."""
+    """Connect the tasks with plain edges. `converted` must be in topological order."""
     may_be_skipped: set[AirflowTask] = set()
     for task, own in converted.items():
         sources = []
@@ -95,7 +100,7 @@ def join_by_edges(flow: FlowBuilder, converted: Mapping[AirflowTask, ConvertedTa
 
 
 def join_by_status_steps(flow: FlowBuilder, converted: Mapping[AirflowTask, ConvertedTask]) -> None:
-    """The execution fails at its end if one of the last tasks has, as a run of a DAG does."""
+    """Connect the tasks through status steps. Like a DAG run, the execution fails at the end if a leaf task failed."""
     ends = {task: flow.new_id(f"{own.step[:50]}_end") for task, own in converted.items()}
     circuits: dict[AirflowTask, list[AirflowTask]] = {task: [] for task in converted}
     for task in converted:
@@ -155,7 +160,7 @@ def _add_rule_switch(
     ends: Mapping[AirflowTask, str],
     skips: list[tuple[str, str]],
 ) -> tuple[str, list[str]]:
-    """The switch of a task's rule, and its ports that lead past the task."""
+    """Add the `switch` for a task's trigger rule. Return its id and the ports that bypass the task."""
     rule = rule_of(task) or "all_success"
     if rule in _EARLY_START_RULES:
         own.differences.append(f"With the rule {rule} it begins only when all tasks before it have ended.")
@@ -184,8 +189,11 @@ def _affects_dag_status(task: AirflowTask) -> bool:
 
 
 def _selection_condition(branch_task: AirflowTask, converted: ConvertedTask, task: AirflowTask) -> str:
-    """A branch lets a task run that it names, that is first in a group that it names, or that is behind one of
-    these."""
+    """Return the condition under which a branch or short-circuit task lets `task` run.
+
+    A branch selects the tasks that it names, the root tasks of the groups that it names, and everything downstream of
+    those.
+    """
     if branch_kind(branch_task) == "short_circuit":
         return f'not ({converted.result} in [false, null, 0, "", [], {{}}])'
     assert task.dag is not None

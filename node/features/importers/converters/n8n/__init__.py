@@ -1,7 +1,8 @@
-"""Workflows of n8n: one of ours for each trigger. A node's items are a list that one step gives to the next.
+"""Converts n8n workflows, creating one Thaiyyal workflow for each trigger.
 
-`exports.py` checks the file, `graph.py` orders its nodes, `wiring.py` joins their steps, and `kinds.py` names what
-makes the steps of each type. What is JavaScript stays so, with the functions of `runtime.js` around it.
+A node's items become a list that each step passes to the next. Start with `assembler.py`, which connects the steps.
+`exports.py` validates the file, `graph.py` orders its nodes, and `node_types.py` maps each node type to its converter.
+JavaScript stays JavaScript, supported by the functions in `runtime.js`.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from node.features.importers.converters.n8n.triggers import is_trigger
 from node.features.importers.converters.report import SOURCE_BYTES_MAX, ImportResult, NotImportable
 
 WORK_MAX: Final = 2 * SOURCE_BYTES_MAX
-"""Characters of parameters, counted for each trigger that leads to their node."""
+"""The maximum total size of node parameters, in characters. A node counts once for each trigger that reaches it."""
 _NOTE: Final = "stickyNote"
 _SUB_WORKFLOW_TRIGGERS: Final = ("executeWorkflowTrigger", "start")
 _SETTINGS: Final = {
@@ -57,7 +58,7 @@ def recognises(parsed: Any) -> bool:
 
 
 def imported(parsed: Any, name: str) -> ImportResult:
-    """Raises NotImportable."""
+    """Convert a parsed n8n export. Raises `NotImportable`."""
     builder, exports = ImportBuilder("n8n"), parse_exports(parsed)
     starts = [_starts(builder, export, export.name or name) for export in exports]
     ids = {
@@ -71,7 +72,7 @@ def imported(parsed: Any, name: str) -> ImportResult:
 
 
 def _main_connections(export: N8nExport) -> list[N8nConnection]:
-    """Those along which items go."""
+    """Return the connections that carry items."""
     nodes = {node.name: node for node in export.nodes if node.kind != _NOTE}
     return [
         link
@@ -84,7 +85,10 @@ def _main_connections(export: N8nExport) -> list[N8nConnection]:
 
 
 def _starts(builder: ImportBuilder, export: N8nExport, name: str) -> list[_Start]:
-    """A selection without a trigger begins at every node that nothing leads to, or else at its first."""
+    """Create a workflow for each trigger, and return each with the names of its start nodes.
+
+    An export without a trigger starts at every node that has no incoming connection, or else at its first node.
+    """
     triggers = [node.name for node in export.nodes if is_trigger(node) and not node.disabled]
     if triggers:
         first = builder.workflow(name, name=name)
@@ -105,13 +109,13 @@ def _starts(builder: ImportBuilder, export: N8nExport, name: str) -> list[_Start
 
 
 def _entry_workflow_id(export: N8nExport, starts: Sequence[_Start]) -> str:
-    """The workflow that another one starts."""
+    """Return the id of the workflow to start when another workflow calls this export."""
     triggers = {node.name for node in export.nodes if node.kind in _SUB_WORKFLOW_TRIGGERS}
     return next((flow for flow, names in starts if triggers.intersection(names)), starts[0][0]).id
 
 
 def _import(export: N8nExport, starts: Sequence[_Start], converters: N8nConverters, budget: int) -> int:
-    """Returns what is left of `room`."""
+    """Convert one exported workflow, and return the remaining `budget`."""
     sizes = {node.name: len(str(node.parameters)) for node in export.nodes}
     nodes, links = {node.name: node for node in export.nodes}, _main_connections(export)
     attached: dict[str, list[N8nNode]] = {}
@@ -132,9 +136,8 @@ def _import(export: N8nExport, starts: Sequence[_Start], converters: N8nConverte
             assembler = N8nWorkflowAssembler(flow, graph, converters, attached)
             try:
                 assembler.assemble()
-            except (
-                UnsupportedN8nNodeError
-            ):  # Even the steps of a placeholder exceed the limits of an expression.
+            except UnsupportedN8nNodeError:
+                # Even the steps of a placeholder exceed the limits of an expression.
                 raise NotImportable("one of its nodes has too many inputs: import it in parts") from None
             reached |= {*graph.order, *assembler.parts}
         else:
@@ -148,7 +151,7 @@ def _import(export: N8nExport, starts: Sequence[_Start], converters: N8nConverte
 
 
 def _report_left_out(flow: FlowBuilder, export: N8nExport, reached: set[str]) -> None:
-    """They are kept under `_source`."""
+    """Report the nodes that were not reached, and save them in the workflow's `_source`."""
     hosts = {link.source: link.target for link in export.links() if link.kind != "main"}
     for node in export.nodes:
         if node.name in reached:
@@ -167,7 +170,7 @@ def _report_left_out(flow: FlowBuilder, export: N8nExport, reached: set[str]) ->
 
 
 def _report_connections(flow: FlowBuilder, export: N8nExport) -> None:
-    """Name the connections that are dropped."""
+    """Report the connections that are dropped."""
     nodes, used = {node.name: node for node in export.nodes}, set(_main_connections(export))
     dropped: dict[str, str] = {}
     for link in export.links():

@@ -1,5 +1,4 @@
-"""One workflow from the nodes that a start leads to: what each gets, what n8n's settings of a node do, loops, and the
-result."""
+"""Assembles one workflow from the nodes that a start node reaches: inputs, node settings, loops and the result."""
 
 from __future__ import annotations
 
@@ -47,7 +46,7 @@ _LOOP: Final = "splitInBatches"
 
 
 class N8nWorkflowAssembler:
-    """Owner of what is known of the nodes that have their steps."""
+    """Converts the nodes of a graph in order, and tracks the inputs and outputs of those converted so far."""
 
     def __init__(
         self,
@@ -84,7 +83,10 @@ class N8nWorkflowAssembler:
         self._result(self._convert_nodes(graph.order))
 
     def _convert_nodes(self, names: Sequence[str]) -> list[StepPort]:
-        """Returns the ends that nothing follows. What acts outside waits for what does so before it in n8n."""
+        """Convert the nodes, and return the ports that no edge leaves.
+
+        A node with a side effect waits for the previous such node in n8n's execution order.
+        """
         last_effect = ""
         ends: dict[StepPort, None] = {}
         for name in names:
@@ -125,7 +127,10 @@ class N8nWorkflowAssembler:
         return builder
 
     def _shorten(self, items: ItemList) -> ItemList:
-        """Nodes that pass their input on pass on its expression, which would double wherever edges meet."""
+        """Move a long expression into its own step.
+
+        Pass-through nodes reuse their input's expression, which would otherwise double wherever edges merge.
+        """
         if len(items.value) < 500:
             return items
         step_id = self._last_step("gathered", items.value, items.ends)
@@ -171,7 +176,9 @@ class N8nWorkflowAssembler:
         return make(builder)
 
     def _apply_node_settings(self, builder: N8nNodeBuilder, outputs: list[ItemList]) -> list[ItemList]:
-        """With what the settings of a node add, and remembered for those that ask for paired items."""
+        """Return the outputs with the node's settings applied, and with paired items recorded if other
+        nodes need them.
+        """
         node = builder.node
         if builder.handles_errors:
             outputs = _with_errors(builder, outputs[0])
@@ -318,7 +325,9 @@ class N8nWorkflowAssembler:
         return step_id
 
     def _result(self, ends: Sequence[StepPort]) -> None:
-        """The `json` of the items of the last node that ran, or what a webhook answers."""
+        """Add the result step, which returns the webhook's response, or the items' `json` from the last
+        node that ran.
+        """
         start = self._graph.nodes[self._graph.order[0]]
         mode = start.parameters.get("responseMode") if start.kind == "webhook" else None
         if mode == "responseNode":
@@ -337,7 +346,10 @@ class N8nWorkflowAssembler:
         self._last_step("result", result, ends)
 
     def _last_items(self) -> str:
-        """Along a line of nodes an empty list stays empty, so each line counts as one node."""
+        """Return an expression for the items of the last node that ran.
+
+        An empty list stays empty along a chain of nodes, so each chain counts as one node.
+        """
         lines: list[tuple[str, str]] = []
         before = ""
         for name in self._graph.order:

@@ -1,4 +1,4 @@
-"""Nodes that divide the list: IF, Filter and Switch. Each output is a `filter`."""
+"""Converts the nodes that route items: IF, Filter and Switch. Each output becomes a `filter` step."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ def _numbered(count: int) -> list[str]:
 
 
 def _route_with_script(builder: N8nNodeBuilder, outputs: str, roles: list[str]) -> list[ItemList]:
-    """`outputs`: JavaScript for the numbers of those that the item takes."""
+    """Route items with a script. `outputs` is JavaScript that evaluates to the indexes of an item's outputs."""
     if builder.node.continues_on_error:
         builder.report_difference("an item for which a condition fails ends the execution")
     code = f"return n8nEach(input, false, (item, {SCOPE}) =>\n  ({{ ...item, outputs: {outputs} }}));"
@@ -201,7 +201,10 @@ def _rule_of_version_1(given: Tree) -> Tree:
 
 
 def _native_condition(rule: Tree) -> str | None:
-    """Where each condition compares a field with a value. As in n8n, a field of another type fails."""
+    """Return the rule as a native expression, or None if it needs JavaScript.
+
+    Each condition must compare a field with a literal. As in n8n, a field of the wrong type causes a failure.
+    """
     parts = [
         _native_comparison(*condition, ignore_case=rule["ignoreCase"]) for condition in rule["conditions"]
     ]
@@ -224,7 +227,7 @@ def _native_comparison(kind: str, operation: str, left: Any, right: Any, *, igno
         return f"!({field} ?? false)" if operation == "false" else f"({field} ?? false) && true"
     if kind == "number" and type(right) in (int, float) and operation in _SIGNS:
         if operation in _ORDERS and _ORDERS[operation](0, right):
-            return None  # null would count as 0, and a missing field not
+            return None  # n8n treats null as 0, but not a missing field
         beginning = f"isNull({field}) ||" if operation == "notEquals" else f"!isNull({field}) &&"
         return f"{beginning} +{field} {_SIGNS[operation]} {quoted(right)}"
     if kind != "string" or not isinstance(right, str):

@@ -1,4 +1,4 @@
-"""Nodes that wait, stop, call another workflow or answer a webhook."""
+"""Converts the nodes that wait, stop, call another workflow or respond to a webhook."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ def pass_through(builder: N8nNodeBuilder) -> list[ItemList]:
 
 
 def _evaluate_for_first_item(builder: N8nNodeBuilder, value: Any, script: str = "{}") -> Any:
-    """For a step's data. It comes before the gate, and is null where there are no items."""
+    """Return a parameter as step data, evaluated for the first item.
+
+    It is evaluated before the check for empty input, and is null if there are no items.
+    """
     if not is_computed(value):
         return escape_templates(literal_value(value))
     found = builder.for_all_items(f"[{script.format(builder.script(value))}]", "value")
@@ -67,7 +70,7 @@ def stop(builder: N8nNodeBuilder) -> list[ItemList]:
 
 
 def execute_workflow(builder: N8nNodeBuilder, known: Mapping[str, str]) -> list[ItemList]:
-    """`known`: our ids of the file's workflows, by those of n8n."""
+    """Convert an Execute Workflow node. `known` maps the n8n ids of the file's workflows to their new ids."""
     parameters = builder.parameters
     choice_parameter(parameters, "source", "database")
     if not literal_parameter(options_of(parameters, "waitForSubWorkflow"), "waitForSubWorkflow", True):

@@ -34,7 +34,7 @@ _ZONE: Final = re.compile(r"utc|UTC|[A-Z][A-Za-z]+/[\w/+-]+")
 def date_members(tokens: JavaScriptTokens) -> set[int] | None:
     """Return the positions of the members that are read from dates, or None if the code does not read the time.
 
-    Raises NotCarried for a member or an argument that dates.js does not implement.
+    Raises `UnsupportedN8nNodeError` for a member or an argument that `dates.js` does not implement.
     """
     words = tokens.words
     roots = [at for at in tokens.names() if words[at] in ("$now", "$today", "DateTime")]

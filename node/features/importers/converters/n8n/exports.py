@@ -1,4 +1,4 @@
-"""What n8n exports, checked for its shape: one workflow, several, or nodes that were copied from the canvas."""
+"""Parses and validates an n8n export: one workflow, several workflows, or nodes copied from the canvas."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from msgspec import Meta, Struct, field
 from node.features.importers.converters.report import NotImportable, Tree
 
 NODES_MAX: Final = 2000
-"""Of one workflow. What lies before each node is kept for each of them."""
+"""The limit for one workflow. It bounds memory, because each node stores the set of its ancestors."""
 LINKS_MAX: Final = 10_000
 _BASE: Final = "n8n-nodes-base."
 _InputIndex = Annotated[int, Meta(ge=0, le=255)]
 
 
 class UnsupportedN8nNodeError(Exception):
-    """One node: the text is the sentence of the report."""
+    """A node cannot be converted. The message is a sentence for the import report."""
 
 
 class N8nNode(Struct, frozen=True, rename="camel"):
@@ -39,7 +39,7 @@ class N8nNode(Struct, frozen=True, rename="camel"):
 
     @property
     def kind(self) -> str:
-        """Its type; of n8n's own without the name of their package."""
+        """The node's type, without the package prefix if it is built into n8n."""
         return self.type.removeprefix(_BASE)
 
     @property
@@ -48,13 +48,13 @@ class N8nNode(Struct, frozen=True, rename="camel"):
 
     @property
     def continues_on_error(self) -> bool:
-        """After a failure."""
+        """Whether the workflow continues after this node fails."""
         return (
             self.has_error_output or self.on_error == "continueRegularOutput" or bool(self.continue_on_fail)
         )
 
     def original(self) -> Tree:
-        """For `_source`. Of credentials only the types are named."""
+        """Return the node as JSON for `_source`, with its credentials reduced to their types."""
         given = {key: value for key, value in msgspec.to_builtins(self).items() if value is not None}
         logins = {"credentials": list(self.credentials)} if self.credentials else {}
         return given | logins | {"position": list(self.position)}
@@ -66,7 +66,7 @@ class _End(Struct, frozen=True):
 
 
 class N8nConnection(Struct, frozen=True):
-    """From an output of one node to an input of another. `kind` is `main` where items go along it."""
+    """A connection from an output of one node to an input of another. `kind` is `main` if it carries items."""
 
     source: str
     output: int
@@ -85,7 +85,7 @@ class N8nExport(Struct, frozen=True, rename="camel"):
     static_data: Any = None
 
     def links(self) -> list[N8nConnection]:
-        """A copied selection may also have some to nodes that were not copied."""
+        """Return all connections. In a copied selection, some may lead to nodes that were not copied."""
         return [
             N8nConnection(source, output, end.node, end.index, kind)
             for source, kinds in (self.connections or {}).items()
@@ -96,14 +96,14 @@ class N8nExport(Struct, frozen=True, rename="camel"):
 
 
 def raw_workflows(parsed: Any) -> list[Any]:
-    """The workflows of a file. n8n's API gives several under `data`."""
+    """Return the file's workflows, not yet validated. n8n's API returns several under `data`."""
     if isinstance(parsed, dict) and "nodes" not in parsed:
         parsed = parsed.get("data", parsed.get("workflow"))
     return parsed if isinstance(parsed, list) else [parsed]
 
 
 def parse_exports(parsed: Any) -> list[N8nExport]:
-    """Raises NotImportable."""
+    """Return the file's validated workflows. Raises `NotImportable`."""
     found = [_parse_export(each, number) for number, each in enumerate(raw_workflows(parsed), 1)]
     if not found:
         raise NotImportable("the file has no workflow: download it from n8n again")
@@ -129,7 +129,7 @@ def _parse_export(given: Any, number: int) -> N8nExport:
 
 
 def parameter_group(given: Tree, *path: str) -> Tree:
-    """The parameters below a path; n8n leaves out those that are as it proposes."""
+    """Return the parameters under `path`, which may be none: n8n omits those that have their default values."""
     for name in path:
         given = given.get(name) or {}
         if not isinstance(given, dict):
@@ -145,7 +145,7 @@ def parameter_rows(given: Tree, *path: str) -> list[Tree]:
 
 
 def literal_parameter(given: Tree, name: str, default: Any) -> Any:
-    """A parameter that shapes the steps, of the type of `default`."""
+    """Return a parameter that determines the generated steps. It must be a literal of the type of `default`."""
     value = given.get(name)
     if value is None:
         return default
@@ -160,7 +160,7 @@ def literal_parameter(given: Tree, name: str, default: Any) -> Any:
 
 
 def choice_parameter(given: Tree, name: str, *known: str) -> str:
-    """One of `known`, of which the first is what n8n proposes."""
+    """Return a parameter that must be one of `known`. The first of those is n8n's default."""
     value: str = literal_parameter(given, name, known[0])
     if value not in known:
         raise UnsupportedN8nNodeError(f"Its {name} {value[:40]!r} has no counterpart.")
@@ -168,7 +168,7 @@ def choice_parameter(given: Tree, name: str, *known: str) -> str:
 
 
 def options_of(given: Tree, *known: str) -> Tree:
-    """An option that is not known may change all that the node does."""
+    """Return the node's options. Any that is not in `known` is rejected, because it could change the behaviour."""
     options = parameter_group(given, "options")
     if others := [name[:40] for name, value in options.items() if name not in known and value != {}]:
         raise UnsupportedN8nNodeError(f"Its option {others[0]} has no counterpart.")

@@ -1,4 +1,4 @@
-"""Parameters of n8n: values, and texts that begin with `=` and have JavaScript between `{{` and `}}`."""
+"""Translates n8n parameters: literals, and strings that start with `=` and have JavaScript in `{{ }}`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _BUILT_IN_MEMBER: Final = re.compile(r"[-\d ]+|length|constructor|prototype|__\w
 
 
 class RawJavaScript(str):
-    """JavaScript among values, which stands in the code as it is."""
+    """JavaScript that `to_javascript` inserts verbatim instead of quoting it."""
 
 
 def is_computed(value: Any) -> bool:
@@ -33,7 +33,7 @@ def strings_in(value: Any) -> Iterator[str]:
 
 
 def literal_value(value: Any) -> Any:
-    """What a parameter without expressions stands for."""
+    """Return the value of a parameter that contains no expressions."""
     if isinstance(value, dict):
         return {name: literal_value(each) for name, each in value.items()}
     if isinstance(value, list):
@@ -42,7 +42,10 @@ def literal_value(value: Any) -> Any:
 
 
 def split_template(text: str) -> list[str]:
-    """Texts at the even places, expressions between them. The first `}}` ends one, wherever it stands."""
+    """Split a parameter into literal text (even indexes) and expressions (odd indexes).
+
+    An expression ends at the first `}}`, wherever that is.
+    """
     pieces, rest = [], text[1:].split("}}")
     before = ""
     for index, piece in enumerate(rest, 1):
@@ -59,12 +62,12 @@ def split_template(text: str) -> list[str]:
 
 
 def quoted(value: Any) -> str:
-    """As JavaScript and our expressions both read it, and without the two braces that begin a template."""
+    """Return a literal that is valid in both JavaScript and native expressions, with `{{` escaped."""
     return json.dumps(value, ensure_ascii=False).replace("{{", "{\\u007b")
 
 
 def to_javascript(value: Any, found: list[str]) -> str:
-    """The JavaScript that gives a parameter's value. Its expressions are added to `found`."""
+    """Return JavaScript that evaluates a parameter, and append the parameter's expressions to `found`."""
     if isinstance(value, RawJavaScript):
         return value
     if isinstance(value, dict):
@@ -95,7 +98,10 @@ def _end_of_line(code: str) -> str:
 
 
 def native_field_access(value: Any) -> str | None:
-    """Our expression for a parameter that is one field of the item and no more. Null stands for a missing one."""
+    """Return a native expression for a parameter that only reads one field of the item, or else None.
+
+    The expression evaluates to null if the field is missing.
+    """
     if not isinstance(value, str) or not is_computed(value):
         return None
     pieces = split_template(value)

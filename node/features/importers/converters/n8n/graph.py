@@ -1,4 +1,4 @@
-"""The nodes that one start leads to: in which order n8n runs them, and which of them are the body of a loop."""
+"""Finds the execution order and the loop bodies of the nodes that are reachable from a start node."""
 
 from __future__ import annotations
 
@@ -9,8 +9,12 @@ from node.features.importers.converters.n8n.exports import N8nConnection, N8nNod
 
 
 class N8nGraph:
-    """`into`, `out_of`: the links but those that lead back, which `back` has by their target. `order`: a branch to its
-    end, then the one below it; a node comes behind all that lead to it. `before`: all that lead to a node."""
+    """The reachable part of an n8n workflow.
+
+    `incoming` and `outgoing` exclude backward connections, which `back_edges` holds by target. `order` is topological,
+    and follows one branch to its end before the branch below it. `ancestors` maps each node to all nodes upstream of
+    it.
+    """
 
     def __init__(
         self, nodes: Mapping[str, N8nNode], links: Sequence[N8nConnection], starts: Sequence[str]
@@ -19,9 +23,8 @@ class N8nGraph:
         self.incoming: dict[str, list[N8nConnection]] = defaultdict(list)
         self.outgoing: dict[str, list[N8nConnection]] = defaultdict(list)
         self.back_edges: dict[str, list[N8nConnection]] = defaultdict(list)
-        self.all_outgoing: dict[str, list[N8nConnection]] = defaultdict(
-            list
-        )  # Includes the links that lead back.
+        # Includes backward connections.
+        self.all_outgoing: dict[str, list[N8nConnection]] = defaultdict(list)
         self._follow(links, starts)
         self.order = self._ordered(starts)
         self.order_index = {name: index for index, name in enumerate(self.order)}
@@ -66,7 +69,7 @@ class N8nGraph:
         return order
 
     def downstream_of(self, links: Iterable[N8nConnection]) -> set[str]:
-        """Their targets, and all that these lead to."""
+        """Return the targets of the connections, and all nodes downstream of them."""
         found = {link.target for link in links}
         pending = list(found)
         while pending:
@@ -76,7 +79,7 @@ class N8nGraph:
         return found
 
     def body_of(self, loop: N8nNode) -> set[str] | None:
-        """None unless only the loop leads into it, and it leads back."""
+        """Return the nodes of the loop's body, or None if the body has another entry or does not lead back."""
         output = batch_output(loop)
         body = self.downstream_of(link for link in self.outgoing[loop.name] if link.output == output)
         is_closed = all(
@@ -89,5 +92,5 @@ class N8nGraph:
 
 
 def batch_output(loop: N8nNode) -> int:
-    """At which Loop Over Items gives each batch. The other one is `done`."""
+    """Return the index of the output on which Loop Over Items emits each batch. The other output is `done`."""
     return 1 if loop.type_version >= 3 else 0

@@ -1,4 +1,4 @@
-"""Nodes that work on the list as a whole, or bring several together."""
+"""Converts the nodes that operate on the whole list of items, or that merge several lists."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""The steps of one node.
+"""Builds the steps of one n8n node.
 
-An item is `{json}`, and has under `paired` the items of earlier nodes that `$('Name').item` asks for. Every step
-runs, with an empty list where n8n would not run the node; what would act even then stands behind a `gate`.
+An item is `{json}`. Its `paired` field holds the items of earlier nodes that `$('Name').item` refers to. Every step
+runs, and gets an empty list where n8n would skip the node. A step that would have an effect even then is guarded by
+`skip_if_empty`.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from node.language.v2.expressions.scope import ExpressionError
 
 SCOPE: Final = "{ $json, $input, $itemIndex, $, $node, $items }"
 StepPort = tuple[str, str]
-"""A step and its port."""
+"""A step id and one of its ports."""
 
 
 class ItemList(NamedTuple):
-    """A list: our expression for it, and what a step that reads it has to come behind."""
+    """A list of items: the expression that gives it, and the ports that a step must follow to read it."""
 
     value: str = "[]"
     ends: tuple[StepPort, ...] = ()
@@ -41,7 +42,7 @@ def template(expression: str) -> str:
 
 
 def is_valid_expression(expression: str) -> bool:
-    """Is it within the bounds of our expressions?"""
+    """Return whether the expression compiles, which includes being within the size limits."""
     try:
         compile_expression(expression)
     except ExpressionError:
@@ -50,11 +51,16 @@ def is_valid_expression(expression: str) -> bool:
 
 
 class N8nNodeBuilder:
-    """Steps are kept here until `finish`, so a node that is not carried over after all leaves none behind.
+    """Buffers the steps of one node until `finish`, so that a failed conversion leaves no steps behind.
 
-    `find`: our expression for the items of another node, or "" if the paired one is asked for; raises NotCarried.
-    `has_effect`: it acts outside. `sees_all`: what it gives for an item depends on the others. `may_drop`: it may give
-    nothing for an item. `handles_errors`: items that failed go on, each with the text `failed`.
+    `find` returns the expression for another node's items, or "" if the paired item is requested. It may raise
+    `UnsupportedN8nNodeError`.
+
+    Converters set these flags:
+    - `has_effect`: the node has a side effect.
+    - `reads_all_items`: its result for one item depends on the other items.
+    - `may_drop`: it may return nothing for an item.
+    - `handles_errors`: failed items are passed on, with the error message in `failed`.
     """
 
     def __init__(
@@ -88,14 +94,14 @@ class N8nNodeBuilder:
         return zone if isinstance(zone, str) and zone != "DEFAULT" else ""
 
     def report_difference(self, how: str) -> None:
-        """`how`: a clause, in small letters."""
+        """Record a difference from n8n's behaviour. `how` is a clause that starts in lowercase."""
         if how not in self.differences:
             self.differences.append(how)
 
     def step(
         self, type: str, data: Tree, role: str = "", *, after: Sequence[StepPort] | None = None, **keys: Any
     ) -> str:
-        """Behind the step before it, or `after`. The one without a `role` has the node's name."""
+        """Add a step after the previous one, or after `after`. The step without a `role` is named after the node."""
         step_id = self.flow.new_id(f"{self.id[:40]} {role}") if role else self.id
         self.steps.append({"step_id": step_id, "type": type, "data": data, **keys})
         self._edges += [(source, step_id, port) for source, port in (self.ends if after is None else after)]
@@ -111,13 +117,13 @@ class N8nNodeBuilder:
         return ItemList(f"node.{step_id}", self.ends)
 
     def skip_if_empty(self, items: str = "") -> StepPort:
-        """The next step runs only if there are items. Returns the way around it."""
+        """Make the next step run only if there are items, and return the port that bypasses it."""
         step_id = self.step("condition", {"condition": f"length({items or self.items}) > 0"}, "if any")
         self.ends = ((step_id, "true"),)
         return step_id, "false"
 
     def script(self, value: Any) -> RawJavaScript:
-        """The JavaScript for a parameter, or for several in a list or an object."""
+        """Return the JavaScript for a parameter, or for a list or object of parameters."""
         expressions: list[str] = []
         code = to_javascript(value, expressions)
         for each in expressions:
@@ -158,7 +164,7 @@ class N8nNodeBuilder:
         return {"now": template(f"node.{step_id}"), "zone": escape_templates(self.zone or "UTC")}
 
     def for_each_item(self, result_code: str, role: str = "") -> ItemList:
-        """`made`: JavaScript that gives the items for `item`."""
+        """Add a script that runs for each item. `result_code` is JavaScript that gives the output items for `item`."""
         self.handles_errors = self.node.continues_on_error
         return self.run(
             f"return n8nEach(input, {quoted(self.node.continues_on_error)}, "
@@ -167,7 +173,10 @@ class N8nNodeBuilder:
         )
 
     def for_all_items(self, result_code: str, role: str = "") -> ItemList:
-        """`made`: JavaScript that gives the items for `items`. Expressions see the first one."""
+        """Add a script that runs once for the whole list.
+
+        `result_code` is JavaScript that gives the output items for `items`. Expressions see the first item.
+        """
         self.reads_all_items = True
         return self.run(
             f"return n8nAll(input, {quoted(self.handles_errors)}, async (items, {SCOPE}) =>\n  {result_code});",
@@ -177,8 +186,11 @@ class N8nNodeBuilder:
     def act_for_each(
         self, type: str, data: Tree, result_code: str, *, sent: Tree, at_once: int = 1
     ) -> ItemList:
-        """A step with an effect for each item. `sent`: parameters that `data` reads as `item.sent.NAME`. `made`: our
-        expression for the `json` of the items that its result `input` becomes."""
+        """Add a loop that runs a step with a side effect for each item.
+
+        `sent` holds the parameters that `data` reads as `item.sent.NAME`. `result_code` is a native expression that
+        turns the step's result, `input`, into the `json` values of the output items.
+        """
         self.has_effect, self.handles_errors = True, self.node.continues_on_error
         items, failed = self.items, ""
         if sent:
@@ -213,7 +225,7 @@ class N8nNodeBuilder:
         return connection_for(self.flow, self.node, type, name_hint)
 
     def finish(self) -> list[str]:
-        """Puts the steps into the workflow, and returns their ids."""
+        """Add the buffered steps to the workflow, and return their ids."""
         for step in self.steps:
             if step["step_id"] == self.id:
                 step |= {"name": self.node.name, **({"notes": self.node.notes} if self.node.notes else {})}
@@ -224,7 +236,7 @@ class N8nNodeBuilder:
 
 
 def connection_for(flow: FlowBuilder, node: N8nNode, type: str, name_hint: str = "") -> str:
-    """Lists the node's credentials as connections to make. Returns the name of the first."""
+    """List the node's credentials as required connections, and return the name of the first."""
     names = []
     for kind, credential in (node.credentials or {type: None}).items():
         credential_name = credential.get("name") if isinstance(credential, dict) else credential

@@ -1,4 +1,4 @@
-"""Which types of nodes are carried over."""
+"""The supported n8n node types and their converters."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from node.features.importers.converters.n8n.node_builder import ItemList, N8nNod
 from node.features.importers.converters.n8n.triggers import TRIGGERS
 
 N8nConverters = Mapping[str, tuple[float, Callable[[N8nNodeBuilder], list[ItemList]]]]
-"""By type: the newest version whose behaviour is known, and what makes its steps and gives its outputs."""
+"""Maps a node type to its newest known version, and to the function that adds its steps and returns its outputs."""
 
 
 def build_converters(workflow_ids: Mapping[str, str]) -> N8nConverters:
-    """`workflow_ids`: ours, by those that the file has."""
+    """Return the converters. `workflow_ids` maps the n8n ids of the file's workflows to their new ids."""
     return {
         **TRIGGERS,
         "set": (3.4, transforms.edit_fields),

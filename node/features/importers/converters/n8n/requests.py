@@ -1,4 +1,7 @@
-"""HTTP Request: an `http` step for each item. What is written out stays in that step, where keys are looked for."""
+"""Converts the HTTP Request node to an `http` step that runs for each item.
+
+Literal values stay in that step, where credential detection can find them.
+"""
 
 from __future__ import annotations
 
@@ -97,7 +100,7 @@ def request(builder: N8nNodeBuilder) -> list[ItemList]:
 
 
 def _response_items(builder: N8nNodeBuilder, response: Tree, data: Tree) -> str:
-    """Our expression for the items that an answer becomes."""
+    """Return the expression that converts a response to items, and set the response options in `data`."""
     form = choice_parameter(response, "responseFormat", "autodetect", "json", "text")
     field = quoted(literal_parameter(response, "outputPropertyName", "data") if form == "text" else "data")
     if literal_parameter(response, "neverError", False):
@@ -118,7 +121,7 @@ def _response_items(builder: N8nNodeBuilder, response: Tree, data: Tree) -> str:
 
 
 def _fields(parameters: Tree, what: str, listed: str) -> Any:
-    """Of the query, the headers or the body: an object, or the expression that gives one."""
+    """Return the fields of the query, headers or body, as an object or as an expression that gives one."""
     if choice_parameter(parameters, f"specify{what}", "keypair", "json") == "keypair":
         pairs = [
             (literal_parameter(row, "name", ""), row)
@@ -135,7 +138,7 @@ def _fields(parameters: Tree, what: str, listed: str) -> Any:
 
 
 def _without_expressions(value: Any) -> Any:
-    """Inside of JSON a text that begins with `=` is only a text."""
+    """Reject JSON that has a string starting with `=`, which is literal there but would be read as an expression."""
     if any(text.startswith("=") for text in strings_in(value)):
         raise UnsupportedN8nNodeError("A text in its JSON begins as an expression does.")
     return value
@@ -175,7 +178,7 @@ def _url_fields(builder: N8nNodeBuilder, sent: Tree) -> Tree:
 
 
 def _extract_literal_query(url: str, taken: set[str]) -> tuple[str, Tree]:
-    """A computed address without those fields of its query that are written out, and these."""
+    """Return a computed URL without its literal query parameters, and those parameters."""
     pieces = split_template(url)
     if "\0" in url or "#" in "".join(pieces[::2]):
         return url, {}
@@ -218,7 +221,7 @@ def _headers(builder: N8nNodeBuilder, sent: Tree) -> Tree:
 
 
 def _body(builder: N8nNodeBuilder, sent: Tree) -> tuple[Any, str]:
-    """And its content type."""
+    """Return the request body and its content type."""
     parameters = builder.parameters
     kind = choice_parameter(parameters, "contentType", "json", "form-urlencoded", "raw")
     if kind == "raw":

@@ -1,5 +1,7 @@
-"""The JavaScript that imported steps have in common. A step takes along only the functions of runtime.js that it calls,
-so the workflow needs nothing of the importer when it runs."""
+"""Embeds the shared JavaScript helpers in imported steps.
+
+A step includes only the helpers that it calls, and does not depend on the importer at run time.
+"""
 
 from __future__ import annotations
 

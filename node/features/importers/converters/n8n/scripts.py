@@ -1,4 +1,4 @@
-"""Reads JavaScript far enough to tell what it needs of n8n. Nothing is run."""
+"""Determines which n8n features a piece of JavaScript uses, without running it."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ _STATIC: Final = frozenset({"Math", "JSON", "Object", "Array", "Number", "String
 
 
 def script_dependencies(code: str, *, is_expression: bool) -> tuple[set[tuple[str, bool]], bool]:
-    """Return the nodes that the code reads, each with whether it needs the paired item, and whether it uses dates.
+    """Return the nodes that the code reads, and whether it uses dates.
 
-    Raises NotCarried if the code needs anything else from n8n. In an expression, n8n adds its own methods to all
-    values, so only known methods pass there.
+    Each node comes with whether its paired item is needed. Raises `UnsupportedN8nNodeError` if the code needs anything
+    else from n8n. In an expression, n8n adds its own methods to all values, so only known methods are accepted there.
     """
     tokens = JavaScriptTokens(code)
     words, of_dates = tokens.words, date_members(tokens)
@@ -68,7 +68,8 @@ def script_dependencies(code: str, *, is_expression: bool) -> tuple[set[tuple[st
 def has_multiline_literal(expression: str) -> bool:
     """Return whether a template literal has several lines, which n8n indents.
 
-    Raises NotCarried for `?.` in a template literal, because n8n then gives the whole expression no value.
+    Raises `UnsupportedN8nNodeError` for `?.` in a template literal, because n8n then gives the whole expression no
+    value.
     """
     tokens = JavaScriptTokens(expression)
     literals = tokens.template_literals(expression)

@@ -1,4 +1,4 @@
-"""Nodes that become steps of packages: PostgreSQL, MySQL, mail and Slack. Each acts once for each item."""
+"""Converts the PostgreSQL, MySQL, email and Slack nodes to package steps that run once for each item."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def sql(builder: N8nNodeBuilder) -> list[ItemList]:
 
 
 def _query_parameters(given: Any) -> list[Any]:
-    """Values with commas between them, or expressions."""
+    """Split the query parameters, which are either comma-separated literals or expressions."""
     if not is_computed(given):
         return [each.strip() for each in str(literal_value(given)).split(",")]
     pieces = split_template(given) if isinstance(given, str) else ["?"]
@@ -79,7 +79,7 @@ def _query_parameters(given: Any) -> list[Any]:
 
 
 def _string_fields(builder: N8nNodeBuilder, fields: Tree) -> tuple[Tree, Tree]:
-    """The fields for a step's data, and those of them that are computed for each item."""
+    """Return the fields for a step's data, and the scripts of those that are computed for each item."""
     sent = {
         name: RawJavaScript(f"n8nText({builder.script(value)})")
         for name, value in fields.items()

@@ -15,9 +15,10 @@ _KEYWORDS: Final = frozenset(
 
 
 class JavaScriptTokens:
-    """`words` has empty strings at both ends, so that a reader can look two tokens back and eight ahead.
+    """Tokenized JavaScript.
 
-    `starts` has the offset of each word in the code, and `partners` maps each bracket to the matching one.
+    `words` is padded with empty strings, so that callers can look two tokens back and eight forward. `starts` has the
+    offset of each word in the code, and `partners` maps each bracket to the matching one.
     """
 
     def __init__(self, code: str) -> None:

@@ -1,4 +1,4 @@
-"""Nodes that change each item: Edit Fields, Rename Keys, Code, and the two Function nodes."""
+"""Converts the nodes that transform items: Edit Fields, Rename Keys, Code, and the two Function nodes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from node.features.importers.converters.n8n.node_builder import (
 
 _TYPES: Final = {"string": (str,), "number": (int, float), "boolean": (bool,), "array": (), "object": ()}
 _Field = tuple[Any, str, Any]
-"""Name, type and value."""
+"""The name, type and value of a field."""
 
 
 def edit_fields(builder: N8nNodeBuilder) -> list[ItemList]:
@@ -56,7 +56,7 @@ def edit_fields(builder: N8nNodeBuilder) -> list[ItemList]:
 
 
 def _json_text(value: Any) -> Any:
-    """Return a JSON parameter whose expressions insert objects as JSON, which those of other parameters do not."""
+    """Rewrite a JSON parameter so that its expressions insert objects as JSON, unlike those of other parameters."""
     if not isinstance(value, str) or not is_computed(value):
         return value
     pieces = split_template(value)
@@ -97,8 +97,11 @@ def _fields(builder: N8nNodeBuilder) -> list[_Field]:
 
 
 def _native_expression(builder: N8nNodeBuilder, fields: list[_Field], keep: str) -> str | None:
-    """Where all names are plain, and each value is written out in its type. JavaScript makes other texts of
-    some numbers than we do, so a field that becomes a text is left to it."""
+    """Return the edit as a native expression, or None if it needs JavaScript.
+
+    All names must be simple, and each value must be a literal of its declared type. Conversions to strings are left to
+    JavaScript, which formats some numbers differently.
+    """
     made = {}
     for name, kind, value in fields:
         if not isinstance(name, str) or not name.replace(" ", "_").isidentifier() or name in made:
@@ -156,7 +159,7 @@ def _for_all(builder: N8nNodeBuilder, parameter: str) -> list[ItemList]:
 
 
 def _function(builder: N8nNodeBuilder, parameter: str, argument: str) -> str:
-    """The code is a function of its own inside, so that it may declare the name of the argument anew."""
+    """Wrap the node's code in a function. An inner function lets the code redeclare the argument's name."""
     text = literal_parameter(builder.parameters, parameter, "")
     if not text.strip():
         raise UnsupportedN8nNodeError("Its code is not in the file.")

@@ -1,4 +1,4 @@
-"""Triggers: the first items, the inputs that they come from, and the schedule that starts the workflow."""
+"""Converts trigger nodes to the initial items, the workflow's inputs, and the schedule that starts it."""
 
 from __future__ import annotations
 
@@ -142,7 +142,7 @@ def _when(builder: N8nNodeBuilder, row: Tree) -> Tree:
 
 
 WEBHOOK_RESPONSES: Final = {"firstEntryJson": "first(ITEMS)", "allEntries": "ITEMS", "noData": '""'}
-"""What a webhook answers with, of the items of the last node."""
+"""The response expression for each `responseData` mode. `ITEMS` stands for the last node's items."""
 TRIGGERS: Final[dict[str, tuple[float, Callable[[N8nNodeBuilder], Any]]]] = {
     "manualTrigger": (1, manual),
     "start": (1, manual),

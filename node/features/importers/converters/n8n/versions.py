@@ -51,7 +51,10 @@ _WITHOUT_OPTIONS: Final = frozenset(
 
 
 def check_version(builder: N8nNodeBuilder, newest: float) -> None:
-    """Accept a newer minor version as different if all its parameters are known. Raises NotCarried otherwise."""
+    """Accept a newer minor version if all its parameters are known, and report it as a difference.
+
+    Raises `UnsupportedN8nNodeError` for any other newer version.
+    """
     node = builder.node
     if node.type_version <= newest:
         return

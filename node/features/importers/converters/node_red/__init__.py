@@ -1,11 +1,11 @@
-"""Node-RED's flows: one workflow for each start, whose result is what reaches `debug`.
+"""Converts Node-RED flows to one workflow for each start node. Its result is the values that reach `debug` nodes.
 
-A step gets all messages of an execution that come over its wires, as an array of *letters*, `{at, order, msg}`: `at`
-is when the message is due, in milliseconds, and `order` ranks those of one moment. So a node that sends none, or many,
-needs no branch and no loop, and a delay is a sum until something waits for it.
+A step receives all of an execution's messages on its wires at once, as an array of *envelopes* `{at, order, msg}`. `at`
+is the delivery time in milliseconds, and `order` breaks ties. A node that sends no message or many therefore needs no
+branch or loop, and a delay only adds to `at` until a step has to wait.
 
-`nodes.py` reads the file, `places.py` follows its wires, and `workflows.py` writes what a start reaches, by `kinds.py`.
-`scripts/` has the JavaScript of nodes that have no counterpart among our steps.
+Start with `assembler.py`, which converts the nodes that a start node reaches, using `node_types.py`. `nodes.py` parses
+the file, and `graph.py` follows its wires. `scripts/` holds the JavaScript for nodes that have no equivalent step.
 """
 
 from __future__ import annotations
@@ -23,5 +23,5 @@ def recognises(parsed: Any) -> bool:
 
 
 def imported(parsed: Any, name: str) -> ImportResult:
-    """Raises NotImportable."""
+    """Convert a parsed Node-RED export. Raises `NotImportable`."""
     return convert_flows(NodeRedExport(parsed), name)

@@ -1,4 +1,4 @@
-"""One workflow for each start, and one line of the report for each node."""
+"""Assembles one workflow for each start node, and one report entry for each node."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from node.features.importers.converters.node_red.values import substitute_variab
 from node.features.importers.converters.report import ImportedConstruct, ImportResult, NotImportable, Verdict
 
 CHARS_MAX: Final = 64 << 20
-"""Of the settings and scripts of all nodes, counted for each place and start at which one is written."""
+"""The maximum total size of node settings and scripts. Each occurrence of a node in each workflow counts."""
 
 _VERDICTS_BY_SEVERITY: Final[tuple[Verdict, ...]] = ("same", "different", "not_carried_over")
 _MENTIONED: Final = re.compile(
@@ -52,7 +52,7 @@ _NOT_STARTED: Final = "Nothing starts this workflow until you create a schedule 
 
 
 def convert_flows(flows: NodeRedExport, name: str) -> ImportResult:
-    """Raises NotImportable."""
+    """Convert all flows of a file. Raises `NotImportable`."""
     file_import = _FileImport(flows, name)
     starts = [
         occurrence
@@ -71,7 +71,7 @@ def convert_flows(flows: NodeRedExport, name: str) -> ImportResult:
 
 
 class _FileImport:
-    """`said`: by the id of a node, the worst that has become of it anywhere."""
+    """State that the workflows of one file share. `reported` maps each node id to its most severe report entry."""
 
     def __init__(self, flows: NodeRedExport, name: str) -> None:
         self.flows, self.name = flows, name
@@ -84,7 +84,7 @@ class _FileImport:
         self._variables: dict[tuple[str, ...], dict[str, Any]] = {}
 
     def is_start(self, node: NodeRedNode) -> bool:
-        """Of a type that is not known, one is that sends, and gets nothing."""
+        """Return whether the node starts a flow. One of an unknown type does if it has only outgoing wires."""
         if node.type in node_types.START_CONVERTERS or node.type in node_types.UNSUPPORTED_START_REASONS:
             return True
         is_known = (
@@ -147,7 +147,10 @@ class _FileImport:
         return ImportedConstruct(node.title, node.type, verdict, how)
 
     def variables(self, occurrence: NodeOccurrence) -> dict[str, Any]:
-        """From the outside in: the file's, the tab's, then those of groups, subflows and their instances."""
+        """Return the environment variables in scope.
+
+        Inner scopes override outer ones: the file, the tab, and then groups, subflows and their instances.
+        """
         nodes, instances = self.flows.nodes, self.graph.instances(occurrence)
         holders = list(self.flows.settings)
         for node in (nodes[id] for id in (*instances, occurrence.id)):
@@ -164,7 +167,7 @@ class _FileImport:
         return self._variables[key]
 
     def stores(self, occurrence: NodeOccurrence) -> dict[str, str]:
-        """An instance of a subflow has the context of a flow to itself."""
+        """Return the names of the node's context stores. Each subflow instance has its own flow context."""
         instances = self.graph.instances(occurrence)
         tab = self.flows.nodes[(*instances, occurrence.id)[0]].z or ""
         own = "/".join((*instances, occurrence.id))
@@ -219,7 +222,7 @@ class _WorkflowAssembler:
         file_import, node = self._file, self._file.flows.nodes[occurrence.id]
         wires = [self._sent.get((wire.source, wire.output)) for wire in self._reachable.incoming[occurrence]]
         if occurrence != self._start and not any(wires):
-            # Behind a catch of nodes that cannot fail, or an output that its node does not have.
+            # No message arrives: the node follows a catch of nodes that cannot fail, or a nonexistent output.
             return
         before = NodeRedNodeBuilder(self._draft, node)
         messages = (
@@ -259,7 +262,7 @@ class _WorkflowAssembler:
     def _run_converter(
         self, occurrence: NodeOccurrence, messages: WireMessages
     ) -> tuple[NodeRedNodeBuilder, list[WireMessages]]:
-        """Raises Unfit."""
+        """Convert a node, and return its uncommitted builder and its outputs. Raises `UnsupportedNodeRedError`."""
         file_import, node = self._file, self._file.flows.nodes[occurrence.id]
         write = (node_types.START_CONVERTERS if occurrence == self._start else node_types.CONVERTERS).get(
             node.type
@@ -278,7 +281,7 @@ class _WorkflowAssembler:
         )
         builder.env = {name: env[name] for name in re.findall(r"\w+", self._texts[occurrence]) if name in env}
         file_import.spend(len(repr(builder.env)))
-        # A step that waits would hold up the others that use the context, since these run in a row.
+        # Steps that use the context run sequentially, so one that waits would block the others.
         if node.type in ("delay", "function", "join", "batch") and not self._draft.mentions & _CONTEXT_WORDS:
             builder.may_wait = self._file.graph.dominates_downstream(self._reachable, occurrence)
         return builder, write(builder, messages)

@@ -1,5 +1,8 @@
-"""Keys in headers and addresses. These pass through scripts, which may read no secret: so a *mark* stands in for the
-key, and the `http` steps behind it put the secret in its place."""
+"""Replaces the credentials in headers and URLs with placeholders.
+
+These values pass through scripts, which may not read secrets. The downstream `http` steps substitute the secret for the
+placeholder.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ def secret_placeholder(name: str) -> str:
 
 
 def register_secret(builder: NodeRedNodeBuilder, key: str, kind: str) -> str:
-    """The mark of the secret that stands for `key`."""
+    """Register a secret for the credential `key`, and return its placeholder."""
     name = builder.draft.secrets.name_of(key, f"{builder.node.name[:30] or 'request'} {kind}")
     builder.secrets.add(name)
     builder.prerequisites.append(
@@ -29,7 +32,7 @@ def register_secret(builder: NodeRedNodeBuilder, key: str, kind: str) -> str:
 
 
 def mask_credentials(builder: NodeRedNodeBuilder, value: Any, name: str = "") -> Any:
-    """Of a text, or of an object of headers. `name`: of the header, if it is one."""
+    """Mask the credentials in a string or in an object of headers. `name` is the header's name, if any."""
     if not builder.draft.has_requests:
         return value
     if isinstance(value, dict):
@@ -40,7 +43,7 @@ def mask_credentials(builder: NodeRedNodeBuilder, value: Any, name: str = "") ->
 
 
 def mask_property_credentials(builder: NodeRedNodeBuilder, path: str, value: Any) -> Any:
-    """Of a value that is set in a message, for a request further on."""
+    """Mask the credentials in a message property that a later request uses as its URL or headers."""
     if path == "url" or path.startswith("headers"):
         return mask_credentials(builder, value, path.removeprefix("headers").strip(".[]\"'"))
     return value

@@ -1,4 +1,4 @@
-"""Nodes that change or route one message at a time: change, switch, range, template, function, delay, debug."""
+"""Converts the nodes that handle one message at a time: change, switch, range, template, function, delay, debug."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from node.features.importers.converters.node_red.values import (
 )
 from node.features.importers.converters.report import Tree
 
-_NATIVE_RULES_MAX: Final = 12  # with the next: what one expression of ours surely holds
+_NATIVE_RULES_MAX: Final = 12  # Rules within these two limits always fit in one native expression.
 _NATIVE_CHARS_MAX: Final = 6000
 _NAME: Final = re.compile(r"[A-Za-z_]\w{0,99}", re.ASCII)
 _PATH: Final = re.compile(r"\w{1,99}(?:\.\w{1,99}){0,20}", re.ASCII)
@@ -72,7 +72,7 @@ def change(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMess
     }
     old |= {"from": node.text("from"), "fromt": "re" if node.is_set("reg") else "str"}
     rules = node.objects("rules") if "rules" in node.fields else [old]
-    # A variable that stands for a text keeps its own type.
+    # A value that was substituted for an environment variable keeps its own type.
     rules = [each if isinstance(each.get("to", ""), str) else each | {"tot": "json"} for each in rules]
     return [apply_change_rules(builder, messages, rules)]
 
@@ -80,7 +80,10 @@ def change(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMess
 def apply_change_rules(
     builder: NodeRedNodeBuilder, messages: WireMessages, written: list[Tree], role: str = ""
 ) -> WireMessages:
-    """By rules as the change node has them. A rule with JSONata begins another step, to see what those before did."""
+    """Add the steps that apply rules in the format of the change node.
+
+    A rule that uses JSONata starts a new step, so that it sees the effect of the earlier rules.
+    """
     rules = [_rule(builder, each) for each in written]
     if len(rules) <= _NATIVE_RULES_MAX and all(plain := list(map(_native_expression, rules))):
         expression = messages.expression + "".join(f".map(m => merge(m, {{msg: {each}}}))" for each in plain)
@@ -147,7 +150,7 @@ def template(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMe
 
 
 def record_mustache_reads(builder: NodeRedNodeBuilder, text: str) -> None:
-    """Gives the script what the tags of a text in Mustache name, beside the message."""
+    """Give the script access to the context and environment variables that a Mustache template reads."""
     if re.search(r"\{\{[#^&{ ]{0,9}(?:flow|global)[.\[]", text):
         builder.use_context()
     if names := re.findall(r"\{\{[#^&{ ]{0,9}env\.(\w+)", text):
@@ -155,7 +158,7 @@ def record_mustache_reads(builder: NodeRedNodeBuilder, text: str) -> None:
 
 
 def read_as_yaml(builder: NodeRedNodeBuilder, messages: WireMessages, target: Tree) -> WireMessages:
-    """Of letters whose subject is a text."""
+    """Parse the `subject` string of each envelope as YAML, and store the result at `target`."""
     builder.report_difference("YAML is read and written as by `parse` and `format`, where a date is a text")
     text = ("text", "expression", {"expression": "item.subject"})
     values = builder.for_each_message(messages, text, ("parse", "parse", {"input_type": "YAML"}))
@@ -191,7 +194,7 @@ def function(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMe
 
 
 def has_code(text: str) -> bool:
-    """The editor fills empty fields with a comment."""
+    """Return whether the text has more than `//` comments. Node-RED's editor fills empty fields with one."""
     return any(line.strip() and not line.strip().startswith("//") for line in text.splitlines())
 
 
@@ -271,7 +274,7 @@ def _rule(builder: NodeRedNodeBuilder, written: Tree) -> Tree:
 
 
 def _native_expression(rule: Tree) -> str:
-    """The message `m.msg` after it, as an expression of ours; empty where there is none."""
+    """Return a native expression for `m.msg` after the rule, or an empty string if the rule needs a script."""
     at, to = rule["at"], rule.get("to", {})
     if at["kind"] != "msg" or not _NAME.fullmatch(at["value"]) or rule["does"] in ("change", "move"):
         return ""
@@ -289,7 +292,7 @@ def _native_expression(rule: Tree) -> str:
 
 
 def _infer_type(value: object) -> str:
-    """Old files name none."""
+    """Infer the type of a value, because old files do not specify it."""
     try:
         number_of(value, "")
     except UnsupportedNodeRedError:
@@ -298,5 +301,5 @@ def _infer_type(value: object) -> str:
 
 
 def _as_function(name: str, body: str) -> str:
-    """It begins in the first line, so that errors name the author's."""
+    """Wrap `body` in a function. It starts on the first line, so that errors show the original line numbers."""
     return f"async function {name}({_PARAMETERS}) {{ {escape_double_braces(body)}\n}}\n"

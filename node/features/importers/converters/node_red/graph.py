@@ -1,5 +1,8 @@
-"""Where messages go. A subflow, and what a `link call` calls, is laid out anew for each caller: a node has a *place*
-for each way of callers that leads to it."""
+"""Follows the wires of a Node-RED file.
+
+Subflows and `link call` targets are inlined for each caller, so a node has one *occurrence* for each chain of callers
+that leads to it.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +15,13 @@ from node.features.importers.converters.node_red.nodes import NodeRedExport, Nod
 from node.features.importers.converters.report import NotImportable
 
 ERROR_OUTPUT: Final = -1
-"""The output by which a node's errors leave."""
-WIRES_MAX: Final = 100_000  # followed in one file, for all its starts
+"""The output number that represents a node's errors."""
+WIRES_MAX: Final = 100_000  # per file, summed over all start nodes
 CALLERS_MAX: Final = 20
 
 
 class NodeOccurrence(NamedTuple):
-    """`callers`: ids of instances of subflows and of link calls, from the outside in."""
+    """One inlined copy of a node. `callers` holds the ids of subflow instances and link calls, outermost first."""
 
     callers: tuple[str, ...]
     id: str
@@ -32,7 +35,10 @@ class NodeRedWire(NamedTuple):
 
 @dataclass
 class ReachableGraph:
-    """What a start reaches. `order`: sources before targets, but for the outputs of `back`, which close a circle."""
+    """The occurrences and wires that a start node reaches.
+
+    `order` is topological, ignoring the outputs in `back_outputs`, which close a cycle.
+    """
 
     order: list[NodeOccurrence] = field(default_factory=list)
     incoming: dict[NodeOccurrence, list[NodeRedWire]] = field(default_factory=lambda: defaultdict(list))
@@ -41,7 +47,7 @@ class ReachableGraph:
 
 
 class NodeRedGraph:
-    """Of one file. Raises NotImportable beyond WIRES_MAX."""
+    """The wires of one file. Raises `NotImportable` after following more than `WIRES_MAX` of them."""
 
     def __init__(self, flows: NodeRedExport) -> None:
         self._flows = flows
@@ -57,7 +63,7 @@ class NodeRedGraph:
                     self._exits[node.id, source, output].append(number)
 
     def occurrences(self) -> Iterator[NodeOccurrence]:
-        """Those of all tabs, and within each instance of a subflow."""
+        """Yield the enabled nodes of every tab and of every subflow instance."""
         templates = {each.id for each in self._flows.nodes.values() if each.type == "subflow"}
         waiting = [
             NodeOccurrence((), each.id) for each in self._flows.nodes.values() if each.z not in templates
@@ -77,7 +83,7 @@ class NodeRedGraph:
         return occurrence.id in occurrence.callers or len(occurrence.callers) >= CALLERS_MAX
 
     def is_pass_through(self, occurrence: NodeOccurrence) -> bool:
-        """Does it only hand messages on, to the places that `reach` says?"""
+        """Return whether the node only forwards messages, along the wires that `reachable_from` finds."""
         node = self._flows.nodes[occurrence.id]
         if node.type == "link call":
             targets = [each for each in node.ids("links")[:1] if each in self._flows.nodes]
@@ -87,7 +93,7 @@ class NodeRedGraph:
         return node.type in ("junction", "link in", "link out", "catch")
 
     def instances(self, occurrence: NodeOccurrence) -> tuple[str, ...]:
-        """Of subflows that it is within, from the outside in. A link call may have led out of them."""
+        """Return the enclosing subflow instances, outermost first, except those that a link call has left."""
         callers = [each for each in occurrence.callers if self._flows.nodes[each].type != "link call"]
         while (
             callers and self._flows.nodes[callers[-1]].type != f"subflow:{self._flows.nodes[occurrence.id].z}"
@@ -115,7 +121,7 @@ class NodeRedGraph:
         return found
 
     def dominates_downstream(self, reachable: ReachableGraph, occurrence: NodeOccurrence) -> bool:
-        """Does all that is behind it get its messages through it?"""
+        """Return whether all downstream nodes receive their messages only through this one."""
         downstream, waiting = {occurrence}, [occurrence]
         while waiting:
             new = {wire.target for wire in reachable.outgoing[waiting.pop()]} - downstream
@@ -169,7 +175,7 @@ class NodeRedGraph:
         return [NodeRedWire(occurrence, 0, each) for each in self._enabled(targets)]
 
     def _targets(self, occurrence: NodeOccurrence, output: int) -> list[NodeOccurrence]:
-        """What an output is wired to, also through the outputs of its subflow."""
+        """Return the targets of an output, including those reached through the outputs of its subflow."""
         self._spend()
         node = self._flows.nodes[occurrence.id]
         targets = [
@@ -198,7 +204,10 @@ class NodeRedGraph:
         ]
 
     def _catch_nodes(self, occurrence: NodeOccurrence) -> list[NodeOccurrence]:
-        """A catch of all does not take the errors of what is behind it: that would close a circle in most flows."""
+        """Return the catch nodes that receive this node's errors.
+
+        A catch-all ignores the errors of its own downstream nodes, because those would create a cycle in most flows.
+        """
         node = self._flows.nodes[occurrence.id]
         self._spend(len(self._catches[node.z]))
         groups = {each.id for each in self._flows.groups_of(node)}

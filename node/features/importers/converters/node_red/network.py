@@ -1,4 +1,4 @@
-"""Nodes with an effect: http request, http response, mqtt out."""
+"""Converts the nodes with side effects: http request, http response and mqtt out."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from node.features.importers.converters.node_red.nodes import UnsupportedNodeRed
 from node.features.importers.converters.node_red.values import typed_value
 from node.features.importers.converters.report import ImportPrerequisite, Tree, escape_templates
 
-SECRETS_MAX: Final = 20  # before one request: each is a call in its expressions
+SECRETS_MAX: Final = 20  # per request; each adds a call to its expressions
 
 
 def http_request(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMessages]:
@@ -94,7 +94,7 @@ def mqtt_out(builder: NodeRedNodeBuilder, messages: WireMessages) -> list[WireMe
 
 
 def broker_connection(builder: NodeRedNodeBuilder) -> str:
-    """The name of the connection that stands for the node's broker."""
+    """List the connection for the node's MQTT broker as a prerequisite, and return its name."""
     broker = builder.draft.nodes.get(builder.node.text("broker"))
     host = broker.text("broker").rpartition("@")[2] if broker else ""
     name = builder.draft.flow.builder.connection_name(
@@ -109,7 +109,10 @@ def broker_connection(builder: NodeRedNodeBuilder) -> str:
 
 
 def _headers(builder: NodeRedNodeBuilder) -> list[list[Tree]]:
-    """Pairs of typed values. Where the editor offers a name or a value, that stands in the place of its type."""
+    """Return the headers as pairs of typed values.
+
+    Node-RED stores a name or value that was chosen from its presets in the type field.
+    """
     pairs = []
     for each in builder.node.objects("headers"):
         name, value = (

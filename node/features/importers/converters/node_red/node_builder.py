@@ -1,4 +1,4 @@
-"""The steps of one node at one place, and the few shapes of which all are made."""
+"""Builds the steps for one occurrence of a Node-RED node, from a few common patterns."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.features.importers.converters.report import ImportPrerequisite, Tree, 
 
 MESSAGE_CONCURRENCY_MAX: Final = 10
 SCRIPT_S_MAX: Final = 60  # for all messages of an execution
-_MERGED_MAX: Final = 50  # wires in one expression, which has a bound
+_MERGED_MAX: Final = 50  # wires per expression, whose size is limited
 
 CONTEXT_DIFFERENCE: Final = (
     "what it keeps lies in the cache, up to 1 MiB and 30 days after the last run, and the workflows that use it "
@@ -25,9 +25,10 @@ CONTEXT_DIFFERENCE: Final = (
 
 
 class WireMessages(NamedTuple):
-    """What goes over a wire: an expression that gives the array, once `step` has run.
+    """The messages on a wire: an expression that gives the array of envelopes after `step` has run.
 
-    `is_timed`: some may not be due yet. `secrets`: names of those whose marks may stand in the messages.
+    `is_timed` means that some delivery times may be in the future. `secrets` names the secrets whose placeholders may
+    occur in the messages.
     """
 
     expression: str
@@ -37,7 +38,7 @@ class WireMessages(NamedTuple):
 
 
 class SecretNameRegistry:
-    """The names of those of one file."""
+    """Assigns a unique secret name to each credential of one file."""
 
     def __init__(self) -> None:
         self._names = UniqueNameGenerator(fallback_prefix="key")
@@ -51,10 +52,10 @@ class SecretNameRegistry:
 
 @dataclass
 class NodeRedDraft:
-    """One workflow in the making.
+    """The state of one workflow while it is assembled.
 
-    `mentions`: which of the words that steer nodes, such as `reset`, stand in its nodes. `context`: an expression for
-    all stores, as `context_step` has left them. `ends`: steps that nothing follows yet.
+    `mentions` holds the control words, such as `reset`, that occur in its nodes. `context` is an expression for all
+    context stores after `context_step`. `ends` holds the steps that have no successor yet.
     """
 
     flow: FlowBuilder
@@ -73,10 +74,10 @@ class NodeRedDraft:
 
 @dataclass
 class NodeRedNodeBuilder:
-    """Collects steps, which are added by `commit`: a node that turns out unfit leaves none.
+    """Buffers the steps of one node until `commit`, so that a failed conversion leaves no steps behind.
 
-    `stores`: the names of its stores of context. `env`: the variables that the file gives it. `may_wait`: a step that
-    waits here holds up nothing but what is behind it. `differences`: clauses for the report.
+    `stores` names the node's context stores, and `env` holds the variables that the file defines for it. `may_wait` is
+    true if waiting here would delay only downstream nodes. `differences` holds clauses for the report.
     """
 
     draft: NodeRedDraft
@@ -113,7 +114,7 @@ class NodeRedNodeBuilder:
         return self._derive(messages, f"node.{id}", id)
 
     def merge(self, wires: Sequence[WireMessages], role: str = "gets") -> WireMessages:
-        """In the order in which they would arrive."""
+        """Merge the messages of several wires in order of arrival."""
         if len(wires) > _MERGED_MAX:
             parts = [wires[at : at + _MERGED_MAX] for at in range(0, len(wires), _MERGED_MAX)]
             return self.merge([self.merge(part, role) for part in parts], role)
@@ -137,7 +138,10 @@ class NodeRedNodeBuilder:
         own_code: str = "",
         more: Tree | None = None,
     ) -> list[WireMessages]:
-        """Runs `scripts/NAME.js`, for each of the words of `names`, on all messages. `answers`: from `each`."""
+        """Add a script step that processes all messages, and return the messages of each output.
+
+        The step includes `scripts/NAME.js` for each word in `names`. `answers` are results of `for_each_message`.
+        """
         about = {"id": self.node.id, "type": self.node.type, "outputs": outputs, "stores": self.stores}
         about |= {"name": self.node.name} if self.node.name else {}
         input = {
@@ -172,7 +176,10 @@ class NodeRedNodeBuilder:
         catches: bool = True,
         **keys: Any,
     ) -> WireMessages:
-        """Steps (role, type, data) in a row, for each letter as `item`. Gives what a `try_catch` says of the last."""
+        """Run a sequence of (role, type, data) steps for each message, with its envelope as `item`.
+
+        Returns the results of the last step, wrapped by a `try_catch` if `catches` is true.
+        """
         data = {"items": as_template(messages.expression), "max_concurrency": at_once}
         last = loop = self.step("each", "for_each", data, messages.step)
         for role, type, data in [*body, *([("tried", "try_catch", {})] if catches else [])]:
@@ -180,8 +187,10 @@ class NodeRedNodeBuilder:
         return self._derive(messages, f"node.{loop}.results", loop)
 
     def timed(self, messages: WireMessages) -> WireMessages:
-        """Of letters that are due later. What has an effect waits for each; where it can, a step waits for the
-        first."""
+        """Flag the messages as delayed, and add a step that waits for the first one if `may_wait` allows it.
+
+        In either case, steps with side effects wait for each message's delivery time.
+        """
         if not self.may_wait:
             return messages._replace(is_timed=True)
         until = as_template(f"(first({messages.expression})?.at ?? 0) / 1000")
@@ -199,12 +208,12 @@ class NodeRedNodeBuilder:
             self.differences.append(clause)
 
     def use_context(self) -> None:
-        """The scripts from here on have the stores of context, and what they leave there outlasts the execution."""
+        """Give the node's subsequent scripts access to the context stores, which persist across executions."""
         self.uses_context = True
         self.report_difference(CONTEXT_DIFFERENCE)
 
     def commit(self) -> list[str]:
-        """The ids of its steps."""
+        """Add the buffered steps to the workflow, and return their ids."""
         draft = self.draft
         for step in self.steps:
             draft.flow.put(**step)
@@ -231,12 +240,12 @@ def as_template(expression: str) -> str:
 
 
 def literal(value: Any) -> str:
-    """As an expression of ours, of JavaScript or of JSONata, in which no template begins."""
+    """Return a literal for a native, JavaScript or JSONata expression, with `{{` escaped."""
     return json.dumps(value, ensure_ascii=False).replace("{{", "{\\u007b").replace("{{", "\\u007b{")
 
 
 def until_due(messages: WireMessages) -> list[tuple[str, str, Tree]]:
-    """For the body of `each`."""
+    """Return the `for_each_message` step that waits for a message's delivery time, if one is needed."""
     return [("due", "delay", {"until": as_template("item.at / 1000")})] if messages.is_timed else []
 
 

@@ -1,4 +1,4 @@
-"""What becomes of each type of node."""
+"""Maps each Node-RED node type to its converter, or to the reason it is unsupported."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from node.features.importers.converters.node_red import functions, network, pars
 from node.features.importers.converters.node_red.node_builder import NodeRedNodeBuilder, WireMessages
 
 NodeRedConverter = Callable[[NodeRedNodeBuilder, WireMessages], list[WireMessages]]
-"""Adds the steps of a node, and gives what leaves at each output. Raises Unfit."""
+"""A function that adds a node's steps and returns each output's messages. Raises `UnsupportedNodeRedError`."""
 
 START_CONVERTERS: Final[dict[str, NodeRedConverter]] = {
     "inject": triggers.inject,
@@ -53,7 +53,7 @@ UNSUPPORTED_REASONS: Final = {
     "websocket out": _SOCKETS,
     "link call": "Its target is chosen by the message, is not in the file, or leads to this call again.",
 }
-"""Of those that begin nothing."""
+"""The report text for unsupported node types that do not start a flow."""
 UNSUPPORTED_START_REASONS: Final = {
     "complete": "Nothing starts when a step ends: draw an edge from that step.",
     "status": "Steps have no status that starts something.",

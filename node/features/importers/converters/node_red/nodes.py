@@ -1,4 +1,4 @@
-"""The nodes of a file, and their fields as the editor writes them: numbers and truth values are often texts."""
+"""Parses the nodes of a Node-RED file, in which numbers and booleans are often stored as strings."""
 
 from __future__ import annotations
 
@@ -18,11 +18,15 @@ _ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t", "f": "\f", "e": "e", "0": "\
 
 
 class UnsupportedNodeRedError(Exception):
-    """A node is not carried over. The text says why, in one sentence."""
+    """A node cannot be converted. The message gives the reason in one sentence."""
 
 
 class NodeRedNode(msgspec.Struct):
-    """`z`: its tab or subflow. `g`: its group. `wires`: by output, where they lead; None for a config node."""
+    """A node of a Node-RED file.
+
+    `z` is the id of its tab or subflow, and `g` is the id of its group. `wires` lists the targets of each output, and
+    is None for a config node.
+    """
 
     id: str
     type: str
@@ -37,7 +41,7 @@ class NodeRedNode(msgspec.Struct):
 
     @property
     def title(self) -> str:
-        """In the report. Names are neither needed nor unique."""
+        """The node's label in the report. It includes the id, because names are optional and not unique."""
         return f"{self.name[:80]} ({self.id})" if self.name else self.id
 
     def text(self, field: str, default: str = "") -> str:
@@ -51,7 +55,7 @@ class NodeRedNode(msgspec.Struct):
         return self.fields.get(field, default) in (True, "true")
 
     def number(self, field: str, default: float = 0) -> float:
-        """Raises Unfit."""
+        """Return a field as a number. Raises `UnsupportedNodeRedError`."""
         return number_of(self.text(field, str(default)), f"Its field {field}")
 
     def objects(self, field: str) -> list[Tree]:
@@ -64,7 +68,7 @@ class NodeRedNode(msgspec.Struct):
 
 
 class NodeRedExport:
-    """All of a file. Raises NotImportable."""
+    """All nodes of a Node-RED file. Raises `NotImportable` if the file is invalid or too large."""
 
     def __init__(self, parsed: Any) -> None:
         given = nodes_in(parsed)
@@ -80,7 +84,7 @@ class NodeRedExport:
         self.settings = [each for each in self.nodes.values() if each.type == "global-config"][:1]
 
     def subflow_of(self, node: NodeRedNode) -> NodeRedNode | None:
-        """What an instance is one of."""
+        """Return the subflow that the node is an instance of, if any."""
         found = self.nodes.get(node.type.removeprefix("subflow:")) if ":" in node.type else None
         return found if found and found.type == "subflow" else None
 
@@ -98,7 +102,7 @@ class NodeRedExport:
         return [id for id in dict.fromkeys(targets) if id not in self.nodes]
 
     def groups_of(self, node: NodeRedNode) -> list[NodeRedNode]:
-        """From the inside out."""
+        """Return the groups that contain the node, innermost first."""
         groups: list[NodeRedNode] = []
         while (node.g or "") in self.nodes and len(groups) < 20:
             groups.append(node := self.nodes[node.g or ""])
@@ -106,7 +110,7 @@ class NodeRedExport:
 
 
 def nodes_in(parsed: Any) -> list[Any]:
-    """Of an export, or of what the Admin API answers."""
+    """Return the raw nodes of an export or of an Admin API response."""
     nodes = parsed.get("flows") if isinstance(parsed, dict) else parsed
     return nodes if isinstance(nodes, list) else []
 
@@ -119,7 +123,7 @@ def port_ends(port: Tree) -> list[tuple[str, int]]:
 
 
 def number_of(text: Any, what: str) -> float:
-    """Whole ones as `int`. Raises Unfit."""
+    """Parse a number, returning an `int` if it is whole. Raises `UnsupportedNodeRedError`."""
     try:
         number = float(str(text).strip() or 0)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Nodes that turn a text into a value, or back: json, csv, xml, yaml."""
+"""Converts the nodes that parse and serialize data: json, csv, xml and yaml."""
 
 from __future__ import annotations
 

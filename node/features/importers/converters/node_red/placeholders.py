@@ -32,7 +32,7 @@ def add_placeholder(
 ) -> tuple[str, list[WireMessages]]:
     """Add a step that fails for each message. Return its ID and the messages that leave each output.
 
-    If `is_caught` is true, the errors of the replacement go to `site.errors`. The failure of the placeholder itself
+    If `is_caught` is true, the errors of the replacement go to `builder.errors`. The failure of the placeholder itself
     always fails the execution.
     """
     node = builder.node

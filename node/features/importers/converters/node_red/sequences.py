@@ -1,4 +1,4 @@
-"""Nodes that make one message of several, or several of one: split, join, sort, batch."""
+"""Converts the nodes that work on message sequences: split, join, sort and batch."""
 
 from __future__ import annotations
 

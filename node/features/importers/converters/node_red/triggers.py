@@ -1,4 +1,4 @@
-"""Nodes at which a flow begins: inject, http in, mqtt in. What sets them off is a schedule, in a file of its own."""
+"""Converts the nodes that start a flow: inject, http in and mqtt in. Each trigger is written to a schedule file."""
 
 from __future__ import annotations
 
@@ -17,9 +17,10 @@ from node.features.importers.converters.node_red.nodes import UnsupportedNodeRed
 from node.features.importers.converters.report import ImportPrerequisite, Tree
 
 INITIAL_MESSAGES: Final = WireMessages('[{at: toEpochMillis(now()), order: "", msg: {_msgid: execution.id}}]')
-"""What a start gets."""
+"""The input of a start node: one message that has only an id."""
 
-_RUNS_MAX: Final = {"max": 100, "on_full": "queue"}  # Node-RED skips no message while another is under way
+# Queue runs, because Node-RED never skips a message while it processes another.
+_RUNS_MAX: Final = {"max": 100, "on_full": "queue"}
 _FORMATS: Final = {"auto-detect": "auto", "json": "json", "buffer": "bytes", "base64": "bytes"}
 
 

@@ -1,5 +1,7 @@
-"""The editor's typed values (a text, `msg.a`, `flow.b`, JSONata, a variable), as `valueOf` of the scripts takes
-them."""
+"""Converts Node-RED's typed values to the format of `valueOf` in the scripts.
+
+A typed value is a literal, a property such as `msg.a` or `flow.b`, JSONata, or an environment variable.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,7 @@ from node.features.importers.converters.node_red.node_builder import (
 from node.features.importers.converters.node_red.nodes import NodeRedNode, UnsupportedNodeRedError, number_of
 from node.features.importers.converters.report import Tree, escape_templates
 
-DEPTH_MAX: Final = 40  # of a value that is written out: a workflow, and an expression, have a bound
+DEPTH_MAX: Final = 40  # The nesting limit of a literal, because workflows and expressions have depth limits.
 
 _VARIABLE: Final = re.compile(r"\$\{([^{}]+)\}")
 _WHOLE_VARIABLE: Final = re.compile(r"\$\{([^{}]+)\}|\$\(([^()]+)\)")
@@ -34,7 +36,10 @@ _FUNCTIONS: Final = {
 
 
 def typed_value(builder: NodeRedNodeBuilder, type: Any, text: Any) -> Tree:
-    """One of JSONata has its text as `value`, until `asked` has put the number of its answer there. Raises Unfit."""
+    """Return a typed value as `{kind, value}`. Raises `UnsupportedNodeRedError`.
+
+    For JSONata, `value` is the expression, until `evaluate_jsonata_values` replaces it with the index of its result.
+    """
     text = "" if text is None else text if isinstance(text, str) else json.dumps(text)
     if type in ("flow", "global"):
         builder.use_context()
@@ -66,7 +71,7 @@ def typed_value(builder: NodeRedNodeBuilder, type: Any, text: Any) -> Tree:
 
 
 def parse_literal(type: Any, text: str) -> Any:
-    """Raises Unfit."""
+    """Parse a literal of the given Node-RED type. Raises `UnsupportedNodeRedError`."""
     if type in (None, "", "str", "string", "re"):
         return text
     if type == "num":
@@ -100,7 +105,10 @@ def record_env_reads(builder: NodeRedNodeBuilder, names: list[str]) -> None:
 
 
 def variables_of(holder: NodeRedNode, outer: dict[str, Any]) -> dict[str, Any]:
-    """`outer`, with those of a tab, group, subflow or instance. Credentials, and what is computed, are left out."""
+    """Return `outer` plus the environment variables of a tab, group, subflow or subflow instance.
+
+    Credentials and computed values are left out.
+    """
     found = dict(outer)
     for each in holder.objects("env"):
         name, type, value = str(each.get("name")), each.get("type"), each.get("value", "")
@@ -118,7 +126,7 @@ def variables_of(holder: NodeRedNode, outer: dict[str, Any]) -> dict[str, Any]:
 
 
 def substitute_variables(value: Any, env: dict[str, Any], depth: int = 0) -> Any:
-    """A field that is nothing but `${NAME}` stands for that variable. Raises Unfit."""
+    """Replace each field that consists only of `${NAME}` with that variable. Raises `UnsupportedNodeRedError`."""
     if isinstance(value, str) and (found := _WHOLE_VARIABLE.fullmatch(value)):
         return _require_variable(env, found[1] or found[2])
     if isinstance(value, list) and depth < 3:
@@ -131,7 +139,7 @@ def substitute_variables(value: Any, env: dict[str, Any], depth: int = 0) -> Any
 def evaluate_jsonata_values(
     builder: NodeRedNodeBuilder, messages: WireMessages, values: list[Tree]
 ) -> list[WireMessages]:
-    """Lets those of JSONata be evaluated for each message, and gives the `answers` of the script that has them."""
+    """Add steps that evaluate the JSONata values for each message. Return the results, for a script's `answers`."""
     answers: list[WireMessages] = []
     for value in values:
         if value["kind"] == "jsonata":
@@ -147,7 +155,7 @@ def evaluate_jsonata_values(
 
 
 def box_result(expression: str) -> str:
-    """As `{value}`, or `{}` where there is none, which is not null."""
+    """Wrap a JSONata expression so that it gives `{value}`, or `{}` for no result, which differs from null."""
     return f'{{"value": ({expression}\n)}}'
 
 
@@ -158,7 +166,10 @@ def jsonata(
     subject: str,
     variables: Tree | None = None,
 ) -> WireMessages:
-    """With the functions that Node-RED adds. `subject`: an expression of the letter `item`."""
+    """Add a step that evaluates JSONata for each message, with Node-RED's extra functions.
+
+    `subject` is an expression for its input, in terms of the envelope `item`.
+    """
     variables = dict(variables or {})
     used = [name for name in _FUNCTIONS if f"${name}" in expression]
     for kind in ("flow", "global"):

@@ -1,4 +1,8 @@
-"""Serverless Workflow 1.0. Its expressions stay jq; `tasks.py` has lists of tasks, `paths.py` how their ways meet."""
+"""Converts Serverless Workflow 1.0 files. Their expressions remain jq.
+
+Start with `tasks.py`, which converts task lists. `task_builder.py` adds the steps of one task, and `paths.py` branches
+and merges the control flow.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ _UNREACHED: Final = "Nothing leads to it, so it is left out."
 
 
 def recognises(parsed: Any) -> bool:
-    """Also the versions before 1.0, to say so."""
+    """Return whether the file is a Serverless Workflow. Versions before 1.0 match too, to get a specific error."""
     return isinstance(parsed, dict) and (
         (isinstance(parsed.get("document"), dict) and ("dsl" in parsed["document"] or "do" in parsed))
         or _is_older(parsed)
@@ -40,7 +44,7 @@ def _is_older(parsed: Tree) -> bool:
 
 
 def imported(parsed: Any, name: str) -> ImportResult:
-    """Raises NotImportable."""
+    """Convert a parsed Serverless Workflow file. Raises `NotImportable`."""
     document = _document(parsed)
     builder = ImportBuilder("serverless")
     about = {"name": document.get("title"), "description": document.get("summary")}
@@ -88,7 +92,7 @@ def _document(parsed: Any) -> Tree:
 
 
 def _input_declarations(parsed: Tree) -> Tree:
-    """The fields of the input's schema, for forms. A step checks the whole of it."""
+    """Declare the fields of the input schema as inputs, for use in forms. A step validates the full schema."""
     schema: Any = parsed
     for key in ("input", "schema", "document"):
         schema = schema.get(key) if isinstance(schema, dict) else None
@@ -104,7 +108,7 @@ def _input_declarations(parsed: Tree) -> Tree:
 
 
 def _extensions(tasks: TaskListConverter, parsed: Tree, cursor: FlowCursor) -> FlowCursor:
-    """One may stand in the place of any task, so nothing runs without it."""
+    """Add a placeholder for each extension. An extension can replace any task, so nothing may run without it."""
     listed = fields_of(parsed.get("use"), "use").get("extensions") or []
     for index, entry in enumerate(listed if isinstance(listed, list) else [listed]):
         for name, extension in fields_of(entry, "extensions").items():

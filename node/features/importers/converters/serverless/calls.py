@@ -1,4 +1,4 @@
-"""`call`: HTTP, OpenAPI, and functions of `use`. No credential of the file comes along: each becomes a secret."""
+"""Converts `call` tasks: HTTP, OpenAPI, and the functions in `use`. Each credential is replaced with a secret."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ _OPERATION: Final = """\
    headers: (given("header") | map_values(tostring)),
    body: (if $found.body then $parameters | if has("body") then .body else delpaths([$found.takes[] | [.name]]) end
           else [given("body")[]][0] end)}"""
-"""The request of an operation, from a document of Swagger 2 or OpenAPI 3."""
+"""A jq program that builds an operation's request from a Swagger 2 or OpenAPI 3 document."""
 
 
 def call(task: ServerlessTaskBuilder) -> Outcomes | None:
@@ -81,7 +81,7 @@ def call(task: ServerlessTaskBuilder) -> Outcomes | None:
 
 
 class _RequestFields:
-    """The expressions in the fields of one request, which one step computes before it."""
+    """Collects the jq expressions in a request's fields, so that one preceding step can evaluate them all."""
 
     def __init__(self, task: ServerlessTaskBuilder) -> None:
         self._task = task
@@ -98,7 +98,7 @@ class _RequestFields:
         return f"{escape_templates(found[1] or found[3] or '')}{{{{ {self.expression(f'$secrets{found[2] or found[4]}')} }}}}"
 
     def expression(self, expression: str) -> str:
-        """Ours, of what one of jq gives."""
+        """Register a jq expression, and return the native expression for its result."""
         if found := re.fullmatch(_SECRET_REFERENCE, expression):
             return self.secret(found[1], f"`$secrets{found[1]}` of the file.")
         self._expressions.append(expression)
@@ -110,7 +110,7 @@ class _RequestFields:
         return f"secrets.{name}"
 
     def credential(self, value: Any, what: str) -> str:
-        """An expression of it; one that is written out stays behind."""
+        """Return an expression for a credential. A hard-coded one is replaced with a secret."""
         if (expression := unwrap_expression(value)) is not None:
             return self.expression(expression)
         task = self._task
@@ -126,7 +126,7 @@ class _RequestFields:
         return json.dumps(text_of(value, what)) if expression is None else self.expression(expression)
 
     def url(self, uri: Any) -> str:
-        """`{name}` is that field of the input."""
+        """Convert a URI template, in which `{name}` refers to a field of the task's input."""
         if unwrap_expression(uri) is not None:
             return str(self.convert(uri))
         parts = _PLACEHOLDER.split(text_of(uri, "endpoint"))
@@ -135,14 +135,14 @@ class _RequestFields:
         return "".join(parts)
 
     def compute(self) -> None:
-        """After the last of the others."""
+        """Add the step that evaluates the collected expressions. Call this after converting all fields."""
         if self._expressions:
             each = ", ".join(f"[{parenthesize(expression)}][0]" for expression in self._expressions)
             self._task.jq("values", f"[{each}]", step_id=self._step)
 
 
 def _endpoint(endpoint: Any) -> tuple[Any, Any]:
-    """Its address and authentication."""
+    """Return the endpoint's URI and authentication."""
     if isinstance(endpoint, str):
         return endpoint, None
     fields = fields_of(endpoint, "endpoint", ("uri", "authentication"))
@@ -252,7 +252,10 @@ def _without_secrets(value: Any) -> Any:
 
 
 def _add_request(task: ServerlessTaskBuilder, part: str, data: Tree) -> str:
-    """The expression of the answer. Within a `try`, an error has the status that was answered."""
+    """Add an `http` step, and return the expression for its response.
+
+    Inside a `try`, the error of a failed request includes the response status.
+    """
     if not task.scope.is_caught:
         return task.step(part, "http", data)
     all_statuses = {"response": "full", "expected_statuses": ["2xx", "3xx", "4xx", "5xx"]}
@@ -268,7 +271,7 @@ def _add_request(task: ServerlessTaskBuilder, part: str, data: Tree) -> str:
 
 
 def _authorization(task: ServerlessTaskBuilder, fields: _RequestFields, authentication: Any) -> str:
-    """The expression of the header `Authorization`; nothing without one."""
+    """Return the expression for the `Authorization` header, or an empty string if there is none."""
     policy = fields_of(task.file.resolve("authentications", authentication), "authentication")
     if "use" in policy:
         policy = fields_of(task.file.resolve("authentications", policy["use"]), "authentication")

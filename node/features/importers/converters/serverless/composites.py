@@ -1,4 +1,4 @@
-"""Tasks that run other tasks: `do`, `for`, `fork`, `try`, and a workflow by `run`."""
+"""Converts the tasks that run other tasks: `do`, `for`, `fork`, `try`, and `run` of a workflow."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from node.features.importers.converters.serverless.task_builder import (
 )
 
 _OLDER_ERRORS: Final = "https://serverlessworkflow.io/dsl/errors/types/"
-"""The conformance kit of the specification names the standard errors so."""
+"""The prefix that the specification's conformance kit uses for the standard error types."""
 _ARRAY: Final = 'if type == "array" then . else error("`for.in` gives no array but \\(type)") end'
 
 
@@ -54,7 +54,7 @@ def do(task: ServerlessTaskBuilder) -> Outcomes:
 
 
 def for_each(task: ServerlessTaskBuilder) -> Outcomes:
-    """Each round gets the output of the one before, so it is a `while_loop`."""
+    """Convert a `for` task to a `while_loop`, because each iteration receives the previous one's output."""
     over = fields_of(task.definition["for"], "for", ("each", "in", "at"))
     item, index = variable_of(over, "each", "item"), variable_of(over, "at", "index")
     items = task.jq("items", f"{parenthesize(filter_of(over.get('in')))} | {_ARRAY}")
@@ -162,7 +162,7 @@ def _reraise(task: ServerlessTaskBuilder, failed: FlowCursor) -> Outcomes:
 
 
 def _catch_conditions(catch: Tree) -> list[str]:
-    """Programs, which all hold for an error that is caught."""
+    """Return the jq conditions that an error must all meet to be caught."""
     name = variable_of(catch, "as", "error")
     error_filter = fields_of(fields_of(catch.get("errors"), "errors", ("with",)).get("with"), "errors.with")
     tests = []
@@ -189,7 +189,7 @@ def _equivalent_values(key: str, value: Any) -> list[Any]:
 def _branch_on_error(
     task: ServerlessTaskBuilder, failed: FlowCursor, part: str, name: str, tests: list[str]
 ) -> tuple[FlowCursor, FlowCursor | None]:
-    """Where the tests hold, and where not. They see the task's input as `.`."""
+    """Return the cursors where all `tests` pass, and where one fails. They see the task's input as `.`."""
     if not tests:
         return failed, None
     task.cursor = replace(failed, data=task.input)

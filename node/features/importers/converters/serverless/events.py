@@ -1,4 +1,4 @@
-"""`emit` and `listen`. An event is a CloudEvent as JSON; one that is listened for comes as a signal."""
+"""Converts `emit` and `listen` tasks. An event is a CloudEvent in JSON, and `listen` receives it as a signal."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ def emit(task: ServerlessTaskBuilder) -> None:
 
 
 def listen(task: ServerlessTaskBuilder) -> Outcomes:
-    """The data of a round is `{read, seen}`: the output so far, and the numbers of the filters that were met."""
+    """Convert a `listen` task to a loop that waits for signals.
+
+    The loop's data is `{read, seen}`: the output so far, and the indexes of the filters that have matched.
+    """
     fields = fields_of(task.definition["listen"], "listen", ("to", "read"))
     to = fields_of(fields.get("to"), "to", ("one", "any", "all", "until"))
     tests, is_enough = _strategy(task, to)
@@ -50,7 +53,7 @@ def listen(task: ServerlessTaskBuilder) -> Outcomes:
         is_enough = f".read | {parenthesize(filter_of(until))}"
     else:
         is_enough = f".seen | {is_enough}"
-    if "all" in to:  # each filter takes one event
+    if "all" in to:  # each filter consumes one event
         tests = [f"{parenthesize(test)} and ($seen | index({n}) | not)" for n, test in enumerate(tests)]
     met = ", ".join(f"(select({test}) | {n})" for n, test in enumerate([*tests, *ending]))
     signal = task.paths.flow.new_id(task.name_hint())
@@ -120,7 +123,10 @@ def _convert_foreach(task: ServerlessTaskBuilder, item: str, state: str) -> Outc
 
 
 def _strategy(task: ServerlessTaskBuilder, to: dict[str, Any], first: int = 0) -> tuple[list[str], str]:
-    """A test of an event for each filter, and one of the numbers of those that were met, which begin at `first`."""
+    """Return a jq condition for each event filter, and a condition that enough filters have matched.
+
+    The latter reads the indexes of the matched filters, which start at `first`.
+    """
     named = [key for key in ("one", "any", "all") if key in to]
     filters = [to["one"]] if named == ["one"] else to[named[0]] if len(named) == 1 else None
     if not isinstance(filters, list):

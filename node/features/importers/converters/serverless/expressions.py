@@ -1,4 +1,4 @@
-"""Runtime expressions as programs of jq. None is rewritten; several in one value become one program."""
+"""Converts runtime expressions to jq programs without rewriting them. Those in one value become one program."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _VARIABLE: Final = re.compile(r"\$([A-Za-z_]\w*)((?:\.[A-Za-z_]\w*){0,2})", re.A
 
 
 def unwrap_expression(value: Any) -> str | None:
-    """What stands in `${ … }`; None for any other value."""
+    """Return the expression inside `${ … }`, or None for any other value."""
     found = _RUNTIME_EXPRESSION.fullmatch(value) if isinstance(value, str) else None
     return None if found is None else found[1].strip()
 
@@ -25,18 +25,18 @@ def is_computed(value: Any) -> bool:
 
 
 def parenthesize(expression: str) -> str:
-    """A comment at its end must not take the bracket."""
+    """Wrap the expression in parentheses, making sure that a trailing comment does not swallow the closing one."""
     return f"({expression}\n)" if "#" in expression else f"({expression})"
 
 
 def program_of(value: Any) -> str:
-    """Of a value in which texts may be `${ … }`."""
+    """Return the jq program for a value whose strings may be `${ … }` expressions."""
     expression = unwrap_expression(value)
     return _inner(value) if expression is None else expression
 
 
 def filter_of(value: Any) -> str:
-    """Of a field whose text is an expression also without `${ }`."""
+    """Return the jq program for a field whose string is an expression even without `${ }`."""
     return value.strip() if isinstance(value, str) and unwrap_expression(value) is None else program_of(value)
 
 
@@ -50,17 +50,17 @@ def _inner(value: Any) -> str:
 
 
 def escape_jq_braces(program: str) -> str:
-    """Two braces stand only in texts of jq, where the second may be an escape: then nothing looks like a template."""
+    """Escape `{{`, so that it does not look like a template. In jq it only occurs in strings, which allow escapes."""
     return re.sub(r"(?<=\{)\{", r"\\u007b", program)
 
 
 def variables_in(program: str) -> list[tuple[str, str]]:
-    """Each `$name`, and up to two fields behind it as `.a.b`."""
+    """Return each `$name` in the program, with up to two fields that follow it, as `.a.b`."""
     return _VARIABLE.findall(program)
 
 
 def to_step_data(value: Any, template_of: Callable[[str], str]) -> Any:
-    """For the data of a step: each expression is what `template_of` gives for it, and all else is as written."""
+    """Convert a value to step data: `template_of` replaces each expression, and the rest stays literal."""
     if isinstance(value, dict):
         return {key: to_step_data(each, template_of) for key, each in value.items()}
     if isinstance(value, list):

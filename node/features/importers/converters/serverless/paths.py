@@ -1,8 +1,8 @@
-"""Where the steps so far have led, and how ways part, meet and go round.
+"""Builds control flow: tracks where the next step attaches, and adds branches, merges and loops.
 
-A list of tasks has outcomes: it is `done`, it says that the workflow is to `end`, or it has an `error` that a `try`
-around it may catch. No edge leaves a loop, so there the outcome is part of a round's value, and a `switch` behind the
-loop makes ways of it again.
+A task list has three possible outcomes: it is `done`, it requests the `end` of the workflow, or it has an `error` that
+an enclosing `try` may catch. No edge may leave a loop, so inside one the outcome is part of the iteration's value, and
+a `switch` after the loop turns it back into branches.
 """
 
 from __future__ import annotations
@@ -23,8 +23,10 @@ NO_CONTEXT: Final = "{}"
 
 @dataclass(frozen=True, slots=True)
 class FlowCursor:
-    """Behind the `port` of `step`; without a step, at the start. `data`, `context`: expressions that do not read
-    `input`. With an error, `data` is that."""
+    """The point where the next step attaches: `port` of `step`, or the start of the workflow if `step` is empty.
+
+    `data` and `context` are expressions that do not read `input`. On an error path, `data` is the error.
+    """
 
     step: str
     port: str
@@ -45,7 +47,7 @@ def merge_outcomes(*outcomes: Mapping[str, list[FlowCursor]]) -> Outcomes:
 
 
 class PathBuilder:
-    """Adds steps to a workflow. `has_context`: some task exports, so the context goes along with the data."""
+    """Adds steps to a workflow. `has_context` means that a task exports, so the context travels with the data."""
 
     def __init__(self, flow: FlowBuilder, *, has_context: bool) -> None:
         self.flow = flow
@@ -54,23 +56,23 @@ class PathBuilder:
     def add_step(
         self, cursor: FlowCursor, name_hint: str, step_type: str, data: dict[str, Any]
     ) -> FlowCursor:
-        """Behind a new step, whose result is the data."""
+        """Add a step, and return the cursor after it, whose data is the step's result."""
         step = self.flow.step(name_hint, step_type, data, after=cursor.step, port=cursor.port)
         return FlowCursor(step, "", f"node.{step}", cursor.context)
 
     def add_value(self, cursor: FlowCursor, name_hint: str, expression: str) -> FlowCursor:
-        """Behind a step whose result is this value; the last one, if it is."""
+        """Return a cursor after a step whose result is `expression`, reusing the last step if possible."""
         if expression == f"node.{cursor.step}" and not cursor.port:
             return replace(cursor, data=expression)
         return self.add_step(cursor, name_hint, "expression", {"expression": expression})
 
     def branch(self, cursor: FlowCursor, name_hint: str, condition: str) -> tuple[FlowCursor, FlowCursor]:
-        """Where it holds, and where not."""
+        """Add a condition, and return the cursors of its true and false branches."""
         step = self.add_step(cursor, name_hint, "condition", {"condition": condition}).step
         return replace(cursor, step=step, port="true"), replace(cursor, step=step, port="false")
 
     def pack(self, at: FlowCursor, **more: str) -> str:
-        """An expression of all that goes along a way."""
+        """Return one expression that holds the cursor's data, its context and the fields in `more`."""
         fields = {**more, "data": at.data, **({"context": at.context} if self.has_context else {})}
         return at.data if len(fields) == 1 else f"{{{', '.join(f'{k}: {v}' for k, v in fields.items())}}}"
 
@@ -80,14 +82,14 @@ class PathBuilder:
         return FlowCursor(step, port, f"{value}.data" if has_more else value, NO_CONTEXT)
 
     def merge(self, cursors: list[FlowCursor], name_hint: str) -> FlowCursor:
-        """Where ways meet, of which one is taken."""
+        """Merge mutually exclusive branches, and return the cursor after the merge."""
         if len(cursors) == 1:
             return cursors[0]
         step = self._add_merge_step([(cursor, self.pack(cursor)) for cursor in cursors], name_hint)
         return self.unpack(step, "", f"node.{step}")
 
     def merge_with_outcome(self, outcomes: Outcomes, wish: str, **more: str) -> str:
-        """A step whose result says which outcome it was."""
+        """Merge all outcomes in a step whose result names the one that occurred, and return its id."""
         branches = [
             (cursor, self.pack(cursor, outcome=f'"{kind}"', **more))
             for kind, cursors in outcomes.items()
@@ -107,7 +109,7 @@ class PathBuilder:
     def split_by_outcome(
         self, step: str, port: str, value: str, kinds: Iterable[str], name_hint: str
     ) -> Outcomes:
-        """The ways of a `value` that tells one of these outcomes."""
+        """Branch on the `outcome` field of `value`, which is one of `kinds`."""
         kinds = list(kinds) or [DONE]
         cursor = self.unpack(step, port, value, has_more=True)
         if len(kinds) == 1:
@@ -119,7 +121,10 @@ class PathBuilder:
     def loop(
         self, cursor: FlowCursor, name_hint: str, build_iteration: Callable[[FlowCursor, str], Outcomes]
     ) -> Outcomes:
-        """Rounds, while their outcome is `again`. `round_of` gets the expression of how many were before."""
+        """Add a loop that repeats while the outcome is `again`.
+
+        `build_iteration` adds the body. It receives a cursor, and an expression for the number of completed iterations.
+        """
         start = self.add_value(
             cursor, f"{name_hint}_start", self.pack(cursor, outcome=f'"{AGAIN}"', rounds="0")
         )

@@ -1,4 +1,4 @@
-"""Parts of a file as the specification has them, and what is said of those that are otherwise."""
+"""Reads the parts of a Serverless Workflow file, and rejects those that do not follow the specification."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, Final
 from node.features.importers.converters.report import NotImportable, Tree
 
 KINDS: Final = ("for", "try", "call", "emit", "fork", "listen", "raise", "run", "set", "switch", "wait", "do")
-"""`do` is last: a `for` has one too."""
+"""The keys that identify a task's type. `do` is last, because a `for` task has that key too."""
 
 _UNITS_S: Final = {"days": 86400, "hours": 3600, "minutes": 60, "seconds": 1, "milliseconds": 0.001}
 _NUMBER: Final = r"(\d{1,9}(?:\.\d{1,9})?)"
@@ -19,11 +19,11 @@ _ISO: Final = re.compile(
 
 
 class UnsupportedTaskError(Exception):
-    """A task cannot be carried over. The text is the sentence for the report."""
+    """A task cannot be converted. The message is a sentence for the import report."""
 
 
 def fields_of(value: Any, field_name: str, known: Collection[str] | None = None) -> Tree:
-    """An object, which has no other keys than the `known`; None is an empty one."""
+    """Return `value`, which must be an object with only `known` keys. None counts as an empty object."""
     if value is None:
         return {}
     if not isinstance(value, dict):
@@ -41,7 +41,7 @@ def text_of(value: Any, field_name: str) -> str:
 
 
 def seconds_of(duration: Any) -> float:
-    """Of an object of units, or of ISO 8601 without months and years."""
+    """Convert a duration to seconds. It is an object of units, or ISO 8601 without months and years."""
     if isinstance(duration, dict) and all(
         unit in _UNITS_S and type(count) in (int, float) and 0 <= count < 1e12
         for unit, count in duration.items()
@@ -55,7 +55,7 @@ def seconds_of(duration: Any) -> float:
 
 
 def kind_of(task: Tree) -> str:
-    """Such as `set`, `call http`, `run shell`."""
+    """Return the task's type, such as `set`, `call http` or `run shell`."""
     kind = next((each for each in KINDS if each in task), "task")
     if kind == "call":
         is_built_in = task[kind] in ("http", "openapi", "asyncapi", "grpc", "mcp", "a2a")
@@ -67,7 +67,7 @@ def kind_of(task: Tree) -> str:
 
 
 def tasks_of(listed: Any, pointer: str) -> list[tuple[str, str, Tree]]:
-    """Name, JSON pointer and definition of each task of a list. Raises NotImportable."""
+    """Return the name, JSON pointer and definition of each task in a list. Raises `NotImportable`."""
     if not isinstance(listed, list):
         raise NotImportable(f"{pointer} is no list of tasks: each begins with `- NAME:`")
     tasks = []
@@ -86,7 +86,7 @@ def escape_pointer(name: str) -> str:
 
 
 def tasks_within(value: Any, pointer: str) -> Iterator[tuple[str, str, Tree]]:
-    """At any depth below a task, as `tasks_of`; what is misshapen is passed over."""
+    """Yield all nested tasks in the format of `tasks_of`, skipping malformed entries."""
     for key, inner in value.items() if isinstance(value, dict) else ():
         if key in ("catch", "fork", "foreach", "subscription") or (
             key == "with" and value.get("call") == "asyncapi"

@@ -1,4 +1,4 @@
-"""One task while its steps are added: where it has come to, what its expressions see, and where its errors go."""
+"""Builds the steps of one task, and tracks its position, the variables in scope and its error paths."""
 
 from __future__ import annotations
 
@@ -47,8 +47,10 @@ _NEWER_KEYWORDS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class EnclosingScope:
-    """What the tasks around one give it. `variables`: expressions of ours, by their names in jq. `functions`: those
-    that are being called."""
+    """The scope that a task inherits from its enclosing tasks.
+
+    `variables` maps jq variable names to native expressions. `functions` is the stack of functions being called.
+    """
 
     variables: Mapping[str, str] = field(default_factory=dict)
     is_caught: bool = False
@@ -60,7 +62,11 @@ class EnclosingScope:
 
 @dataclass(frozen=True, slots=True)
 class ServerlessFile:
-    """`tasks`: adds a list of tasks, by its JSON pointer. `task`: adds one, by its name and pointer."""
+    """State that all tasks of a file share.
+
+    The callback `tasks` converts a task list, given its JSON pointer. `task` converts one task, given its name and
+    pointer.
+    """
 
     root: Tree
     paths: PathBuilder
@@ -68,10 +74,10 @@ class ServerlessFile:
     tasks: Callable[[Any, str, FlowCursor, EnclosingScope], Outcomes]
     task: Callable[[str, str, Tree, FlowCursor, EnclosingScope], Outcomes]
     secret_names: UniqueNameGenerator = field(default_factory=UniqueNameGenerator)
-    credentials: dict[str, str] = field(default_factory=dict, repr=False)  # the name of the secret of each
+    credentials: dict[str, str] = field(default_factory=dict, repr=False)  # credential -> secret name
 
     def resolve(self, section: str, value: Any) -> Any:
-        """A text names something of `use`."""
+        """Look up a string in `use.SECTION`. Any other value is returned unchanged."""
         if not isinstance(value, str):
             return value
         found = fields_of(fields_of(self.root.get("use"), "use").get(section), section).get(value)
@@ -81,7 +87,11 @@ class ServerlessFile:
 
 
 class ServerlessTaskBuilder:
-    """`left`: ways out of it other than to its end. `notes`: sentences on what is different."""
+    """Adds the steps of one task.
+
+    `early_exits` holds the paths that leave the task without completing it. `notes` describes differences, for the
+    report.
+    """
 
     def __init__(
         self,
@@ -105,7 +115,10 @@ class ServerlessTaskBuilder:
         return f"{self.name[:40]} {part}".strip() or "workflow"
 
     def step(self, part: str, step_type: str, data: Tree, *, error_kind: str = "", step_id: str = "") -> str:
-        """Adds a step, and gives the expression of its result; the task's data stays. `fails_by`: the kind of error."""
+        """Add a step and return the expression for its result, without changing the task's data.
+
+        `error_kind` is the standard error that a failure of the step becomes.
+        """
         flow = self.paths.flow
         step_id = flow.put(step_id or flow.new_id(self.name_hint(part)), step_type, data)
         if self.cursor.step:
@@ -122,7 +135,7 @@ class ServerlessTaskBuilder:
         self.early_exits = merge_outcomes(self.early_exits, outcomes)
 
     def error(self, kind: str, detail: str, status: str = "") -> str:
-        """An expression of a standard error. A step that has run out of time has that of a timeout."""
+        """Return an expression for a standard error. A communication step that times out gives a timeout error."""
         fields = f"detail: {detail}, instance: {json.dumps(self.pointer or '/')}"
 
         def of(kind: str) -> str:
@@ -137,7 +150,7 @@ class ServerlessTaskBuilder:
         return of(kind)
 
     def route_failure(self, error: str) -> None:
-        """Within a `try`, the failure of the last step is this error."""
+        """Inside a `try`, turn a failure of the last step into `error`."""
         if self.scope.is_caught:
             failed = replace(self.cursor, port="error")
             self.add_early_exits(
@@ -162,7 +175,7 @@ class ServerlessTaskBuilder:
 
     @contextmanager
     def rollback_on_error(self) -> Iterator[None]:
-        """Remove the steps that the block added, and restore the task's state, if the block raises NoCounterpart."""
+        """Remove the block's steps and restore the task's state if the block raises `UnsupportedTaskError`."""
         before = vars(self) | {"notes": list(self.notes)}
         try:
             with self.paths.flow.transaction():
@@ -172,7 +185,7 @@ class ServerlessTaskBuilder:
             raise
 
     def fail(self, part: str, error: str, code: str) -> None:
-        """A step that raises an error. The way behind it is never taken."""
+        """Add a step that raises `error`. The path after it is never taken."""
         self.step(part, "fail", {"code": code, "message": f"{{{{ toJson({error}) }}}}"})
         self.route_failure(error)
 
@@ -185,7 +198,10 @@ class ServerlessTaskBuilder:
         more: Mapping[str, str] | None = None,
         step_id: str = "",
     ) -> str:
-        """The expression of what a program gives for the data, or for `of`. `more`: variables beside the usual."""
+        """Apply a jq program to the task's data, or to `of`, and return the expression for the result.
+
+        `more` holds additional variables.
+        """
         if not program:
             raise UnsupportedTaskError("It has an expression that is empty.")
         given = of or self.cursor.data
@@ -202,7 +218,7 @@ class ServerlessTaskBuilder:
     def branch(
         self, part: str, program: str, *, more: Mapping[str, str] | None = None
     ) -> tuple[FlowCursor, FlowCursor]:
-        """Where a program gives neither false nor null, and where it does."""
+        """Branch on a jq program. Return the cursor for a truthy result, and the cursor for false or null."""
         holds = self.jq(part, f"if {parenthesize(program)} then true else false end", more=more)
         return self.paths.branch(self.cursor, self.name_hint(f"{part} holds"), f"{holds} == true")
 
@@ -228,7 +244,10 @@ class ServerlessTaskBuilder:
         return found
 
     def _descriptor_field(self, name: str, path: str) -> tuple[str, str]:
-        """Not the whole definition: it may have credentials."""
+        """Return the name and expression of a field of `$workflow` or `$task`.
+
+        The full definition is not available, because it may contain credentials.
+        """
         key = "".join(path.split(".")[1:2])
         if name == "workflow" and path == ".definition.document":
             return key, json.dumps({"document": self.file.root["document"]})
@@ -291,7 +310,7 @@ class ServerlessTaskBuilder:
         self.step(f"{part} check", "schema_validator", data, error_kind="validation")
 
     def timeout_s(self) -> float | None:
-        """For a step that keeps to it."""
+        """Return the task's timeout in seconds, if any, and record that a step enforces it."""
         self.has_used_timeout = True
         if "timeout" not in self.definition:
             return None

@@ -1,4 +1,4 @@
-"""Lists of tasks, what all tasks have in common, and the report of each."""
+"""Converts task lists, handles the fields that all tasks share, and reports each task."""
 
 from __future__ import annotations
 
@@ -52,11 +52,11 @@ _EXTRA_FIELDS: Final = {"for": ("while", "do"), "try": ("catch",), "call": ("wit
 _CONTINUE: Final = "continue"
 
 Exits = list[tuple[FlowCursor, Any]]
-"""Ways to the end of a task, each with its flow directive."""
+"""The paths that complete a task, each with its flow directive."""
 
 
 class TaskListConverter:
-    """Adds the tasks of one file. `reported`: by JSON pointer."""
+    """Converts the tasks of one file. `reported` holds their report entries, keyed by JSON pointer."""
 
     def __init__(self, root: Tree, paths: PathBuilder, workflow_input: str) -> None:
         self.file = ServerlessFile(root, paths, workflow_input, self.convert_list, self.convert_single)
@@ -68,7 +68,7 @@ class TaskListConverter:
     def convert_single(
         self, name: str, pointer: str, task: Tree, cursor: FlowCursor, scope: EnclosingScope
     ) -> Outcomes:
-        """One that stands alone, as a branch or a function does."""
+        """Convert a standalone task, such as a fork branch or a function."""
         return self._convert_sequence([(name, pointer, task)], cursor, scope)
 
     def convert_list(self, listed: Any, pointer: str, cursor: FlowCursor, scope: EnclosingScope) -> Outcomes:
@@ -77,7 +77,10 @@ class TaskListConverter:
     def _convert_sequence(
         self, tasks: list[tuple[str, str, Tree]], cursor: FlowCursor, scope: EnclosingScope
     ) -> Outcomes:
-        """A task to which one way leads follows that; where several lead, a state of `jumps` begins."""
+        """Convert a sequence of tasks.
+
+        A task with one incoming path is attached to it directly. A task with several starts a `JumpState`.
+        """
         if not tasks:
             return {DONE: [cursor]}
         indexes = {name: index for index, (name, _, _) in reversed(list(enumerate(tasks)))}
@@ -179,7 +182,8 @@ class TaskListConverter:
         self, name: str, pointer: str, definition: Tree, cursor: FlowCursor, scope: EnclosingScope
     ) -> tuple[Exits, Outcomes]:
         self._count += 1
-        if self._count > STEPS_MAX:  # functions multiply, and an empty task has no step to be counted
+        # Inlined functions multiply tasks, and the step limit does not count empty ones.
+        if self._count > STEPS_MAX:
             raise NotImportable(
                 f"it has more than {STEPS_MAX:,} tasks, with those of functions: import it in parts"
             )
@@ -246,7 +250,7 @@ class TaskListConverter:
     def report(
         self, pointer: str, name: str, kind: str, verdict: Verdict, how: str, steps: list[str]
     ) -> None:
-        """A function that is called twice is there twice, and is reported once, by the worse."""
+        """Report a task. A function that is inlined several times gets one entry, and `not_carried_over` wins."""
         before = self.reported.get(pointer)
         if before is not None:
             steps = [*before.steps, *steps]
@@ -256,7 +260,7 @@ class TaskListConverter:
 
 
 def _directives(task: Tree) -> list[Any]:
-    """One for each way to its end."""
+    """Return the flow directive of each path that completes the task."""
     then = task.get("then", _CONTINUE)
     cases = _cases(task) if kind_of(task) == "switch" else []
     own = [case.get("then", then) for _, case in cases]
@@ -347,4 +351,4 @@ _BODIES: Final[Mapping[str, Callable[[ServerlessTaskBuilder], Outcomes | None]]]
     "try": composites.try_catch,
     "wait": _wait,
 }
-"""One that gives None has one way to its end, which is where the task is."""
+"""The converter of each task type. One that returns None has a single exit, at the task's cursor."""

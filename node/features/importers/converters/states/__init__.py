@@ -1,7 +1,7 @@
-"""Amazon States Language, of AWS Step Functions, as a workflow.
+"""Converts Amazon States Language definitions (AWS Step Functions) to workflows.
 
-Each state is a few steps (`chain.py`), and the data goes from one to the next as their result. Read `machine.py` first;
-`values.py` has paths, templates and JSONata, and `failures.py` Retry and Catch.
+Each state becomes a few steps (`chain.py`), and data passes between states as step results. Read `machine.py` first.
+`values.py` handles paths, payload templates and JSONata, and `failures.py` handles Retry and Catch.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from node.features.importers.converters.states.values import START, STARTED
 _WHERE: Final = "the state machine"
 _KNOWN: Final = frozenset({"StartAt", "States", "Comment", "Version", "QueryLanguage", "TimeoutSeconds"})
 _INPUT: Final = 'keys(inputs) == ["$"] ? inputs["$"] : inputs'
-"""Inputs are an object: any other value is given as the only input, under the name `$`."""
+"""The state machine's input. Inputs must be an object, so any other value is passed as the single input `$`."""
 
 
 def recognises(parsed: Any) -> bool:
@@ -28,7 +28,7 @@ def recognises(parsed: Any) -> bool:
 
 
 def imported(parsed: Any, name: str) -> ImportResult:
-    """Raises NotImportable for a definition that is not valid."""
+    """Convert a state machine definition. Raises `NotImportable` if it is invalid."""
     if not isinstance(parsed, dict):
         raise fields.invalid(_WHERE, "it must be an object with StartAt and States")
     builder = ImportBuilder("states")
@@ -61,7 +61,7 @@ def imported(parsed: Any, name: str) -> ImportResult:
 
 
 def _time_limit(flow: FlowBuilder, parsed: Tree) -> str:
-    """A loop over one item, whose body are the states: a step may have a time limit, a workflow has none."""
+    """Add a single-item loop to wrap the states, because a step can have a timeout but a workflow cannot."""
     seconds = fields.field(_WHERE, parsed, "TimeoutSeconds", int)
     policy = {"timeout_s": min(max(seconds, 1), EXECUTION_S_MAX)}
     loop = flow.step("time_limit", "for_each", {"items": ["{{ input }}"]}, after=START, policy=policy)

@@ -1,4 +1,4 @@
-"""The steps of one state, each behind the one before, and what the report says of them."""
+"""Builds the sequence of steps for one state, and its report entry."""
 
 from __future__ import annotations
 
@@ -14,34 +14,37 @@ from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 
 STATE_INPUT: Final = "\0"
-"""In an expression, what came to the state: `input` for its first step, `node.…` for the others. No literal has it."""
+"""Stands for the state's input in an expression. It cannot occur in a literal.
+
+It is rendered as `input` in the state's first step, and as `node.…` in the others.
+"""
 INLINE_CHARS_MAX: Final = 1000
-"""A longer value gets a step of its own, so that expressions stay within their bounds."""
+"""A longer value gets its own step, so that expressions stay within their size limits."""
 
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _REASONS_MAX: Final = 5
 
 
 class TemplatedExpression(str):
-    """In the data of a step: an expression of ours, which becomes a template. Any other text stays text."""
+    """A native expression in step data, rendered as a `{{ }}` template. Plain strings stay literal."""
 
     __slots__ = ()
 
 
 class BareExpression(str):
-    """The same, in a field that holds an expression without braces."""
+    """A native expression for a field that takes one without braces."""
 
     __slots__ = ()
 
 
 class ForeignCode(str):
-    """In a field for code of another language, which takes no template."""
+    """Code in another language, for a field that does not support templates."""
 
     __slots__ = ()
 
 
 def literal(value: Any) -> str:
-    """The expression that gives a value, in which parts may be Computed."""
+    """Return the expression for a value, which may contain `TemplatedExpression` parts."""
     if isinstance(value, TemplatedExpression):
         return str(value)
     if isinstance(value, dict):
@@ -55,17 +58,24 @@ def literal(value: Any) -> str:
 
 
 def member(base: str, name: str) -> str:
-    """Fails unless `base` is an object that has it. Behind a point, `length` would be that of an array too."""
+    """Return an expression that reads a field, and fails unless `base` is an object with that field.
+
+    `length` is read with brackets, because `.length` also works on arrays.
+    """
     return f"{base}.{name}" if _NAME.fullmatch(name) and name != "length" else f"{base}[{literal(name)}]"
 
 
 def as_array(value: str) -> str:
-    """Fails unless it is one; texts have elements and lengths here too."""
+    """Return an expression that fails unless `value` is an array. Strings also support indexing and `length`."""
     return f"({value} + [])"
 
 
 class StepChain:
-    """`at`: the step and port that the next step hangs on. `risky`: the steps whose failure Retry and Catch see."""
+    """Builds the steps of one state.
+
+    `tail` is the step and port that the next step follows. `catchable` lists the steps whose failures Retry and Catch
+    handle.
+    """
 
     def __init__(self, flow: FlowBuilder, entry: str, name: str, state: Tree, source: Tree) -> None:
         self.flow = flow
@@ -83,9 +93,10 @@ class StepChain:
         self._placeholders: list[str] = []
 
     def add(self, part: str, kind: str, data: Tree, *, keeps: str | None = None, **keys: Any) -> str:
-        """A step at `at`, which moves behind it.
+        """Append a step at `tail`, advance `tail`, and return the step's id.
 
-        `keeps`: where its result has its input, so that it may be the first step; "" too if nobody asks afterwards.
+        `keeps` is where the step's result contains its input, which allows it to be the state's first step. Pass "" if
+        the result is the input, or if nothing reads the input later.
         """
         if self.steps or keeps is None:
             self.ensure_entry()
@@ -107,23 +118,23 @@ class StepChain:
         return step_id
 
     def ensure_entry(self) -> None:
-        """See that there is a step to hang on."""
+        """Add a pass-through entry step if the chain is still empty."""
         if not self.steps:
             self.add("", "expression", {"expression": BareExpression(STATE_INPUT)}, keeps="")
 
     def materialize(self, part: str, value: str) -> str:
-        """Have it computed here, once, and also if nobody reads it; the expression that reads it."""
+        """Add a step that evaluates `value` once, even if it is unused, and return the expression for its result."""
         return "node." + self.add(part, "expression", {"expression": BareExpression(value)})
 
     def value(self, part: str, tree: Any) -> str:
-        """`literal`, by way of a step if it is big."""
+        """Return `literal(tree)`, or a reference to a new step if that would be too large."""
         text = literal(tree)
         if len(text) <= INLINE_CHARS_MAX and self._compiles(BareExpression(text)):
             return text
         return f"node.{self.add(part, 'set', {'values': {'value': tree}})}.value"
 
     def exit_value(self, value: str) -> str:
-        """As the value of a way out of the step at `at`."""
+        """Convert an expression to the `value` of a `StateExit` from the step at `tail`."""
         if not self._compiles(BareExpression(f"{{next: 1, value: {value}}}")):
             return self.materialize("output", value)
         text = value.replace(STATE_INPUT, self._state_input)
@@ -131,7 +142,9 @@ class StepChain:
         return "input" + text[len(own) :] if text in (own, f"{own}.value") else text
 
     def fail(self, part: str, source: tuple[str, str], code: str, message: str) -> None:
-        """A failure of the state under the name that it has there, beside the chain."""
+        """Add a catchable `fail` step after `source`, without moving `tail`. `code` is the States Language
+        error name.
+        """
         tail, self.tail = self.tail, source
         self.catchable.append(self.add(part, "fail", {"code": code, "message": message}))
         self.tail = tail
@@ -162,9 +175,8 @@ class StepChain:
         more = [f"There are {len(reasons) - _REASONS_MAX} more."] if len(reasons) > _REASONS_MAX else []
         how = " ".join(reasons[:_REASONS_MAX] + more)
         if self._refusals:
-            steps = dict.fromkeys(
-                [*self._placeholders, *self.steps]
-            )  # the first is the one that people are led to
+            # the report points users to the first step
+            steps = dict.fromkeys([*self._placeholders, *self.steps])
             self.flow.report(self.name, self.state["Type"], "not_carried_over", how, steps)
         else:
             self.flow.report(self.name, self.state["Type"], "different" if how else "same", how, self.steps)
@@ -185,8 +197,7 @@ class StepChain:
         if isinstance(value, list):
             return [self._render(each) for each in value]
         if isinstance(value, (TemplatedExpression, BareExpression)):
-            text = (
-                value.replace(STATE_INPUT, self._state_input) if self._compiles(value) else "input"
-            )  # is never reached
+            # the fallback never runs
+            text = value.replace(STATE_INPUT, self._state_input) if self._compiles(value) else "input"
             return f"{{{{ {text} }}}}" if isinstance(value, TemplatedExpression) else text
         return str(value) if isinstance(value, ForeignCode) else escape_templates(value)

@@ -1,4 +1,4 @@
-"""The state Choice as a `switch`. A value of another type than a rule compares is no match; a missing one fails."""
+"""Converts a Choice state to a `switch`. A value of the wrong type does not match, and a missing value fails."""
 
 from __future__ import annotations
 
@@ -41,16 +41,16 @@ _TIMESTAMP: Final = (
     "|([0-9]{2}(0[48]|[2468][048]|[13579][26])|([02468][048]|[13579][26])00)-02-29)"
     "T([01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9]([.][0-9]+)?(Z|[+-]([01][0-9]|2[0-3]):[0-5][0-9])"
 )
-"""RFC 3339 with a capital T and Z, and only days that there are."""
+"""Matches an RFC 3339 timestamp with an uppercase T and Z and a valid calendar date."""
 
 
 def choice(values: StateDataFlow, entries: Mapping[str, str]) -> list[StateExit]:
-    """`entries`: the first step of each state."""
+    """Add the steps of a Choice state, and return its exits. `entries` maps each state to its first step."""
     chain, state = values.chain, values.chain.state
     base = values.effective_input()
     rules = state["Choices"]
     taken: list[tuple[tuple[str, str], Tree]] = []
-    # A rule of JSONata may fail, so it is evaluated only when those before it have not matched.
+    # A JSONata rule can fail, so it is evaluated only if no earlier rule has matched.
     groups = [[rule] for rule in rules] if values.is_jsonata else [rules]
     for group in groups:
         ports = [f"rule_{len(taken) + at}" for at in range(1, len(group) + 1)]
@@ -135,7 +135,10 @@ def _comparison(values: StateDataFlow, name: str, rule: Tree, base: str) -> str:
 
 
 class _Variable:
-    """The steps that it adds never fail: a missing value does so only in a rule that is asked."""
+    """The value that a rule tests.
+
+    The steps that it adds never fail, so a missing value causes a failure only if its rule is evaluated.
+    """
 
     def __init__(self, values: StateDataFlow, text: str, base: str) -> None:
         path = json_path.parse(text)
@@ -165,7 +168,7 @@ class _Variable:
         if len(pieces) == 1:
             return f"{self.value} == {literal(pieces[0])}"
         first, *middle, last = pieces
-        if middle:  # each as early as it comes: nothing is tried twice
+        if middle:  # atomic groups prevent backtracking
             inner = "".join(f"(?>[\\s\\S]*?{_escape_regex(each)})" for each in middle)
             return self._matches_regex(f"{_escape_regex(first)}{inner}[\\s\\S]*{_escape_regex(last)}")
         tests = [self.is_a("String")]

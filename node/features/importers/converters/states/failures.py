@@ -1,5 +1,7 @@
-"""Retry and Catch. They choose by the exact name of an error, and each retrier counts for itself, which neither a
-policy nor a guard does: so a retry is a jump back, to a step that is given the counts with the state's input.
+"""Converts Retry and Catch.
+
+Both match exact error names, and each retrier has its own counter. Neither retry policies nor guards work that way. So
+a retry is a backward jump to a step that receives the counters along with the state's input.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ ERROR_NAMES: Final = {
     "output_too_large": "States.DataLimitExceeded",
     "http_failed": "States.Http.Socket",
 }
-"""Our codes, as the States Language calls them."""
+"""Maps Thaiyyal error codes to States Language error names."""
 
 _NEVER_CAUGHT: Final = [NOT_CARRIED_OVER, "States.Runtime", "States.DataLimitExceeded"]
 _ARE_RUNTIME: Final = frozenset(
@@ -44,7 +46,7 @@ _ERROR: Final = (
 
 
 def add_error_handlers(values: StateDataFlow, entries: Mapping[str, str]) -> list[StateExit]:
-    """The ways from the failures of the state's risky steps; what nothing takes fails again."""
+    """Route the failures of the state's catchable steps, and return the exits. Unhandled errors are raised again."""
     chain = values.chain
     retriers, catchers = (objects(chain.where, chain.state, name) for name in ("Retry", "Catch"))
     if not chain.catchable or not (retriers or catchers):

@@ -1,4 +1,4 @@
-"""The states that have states in them: Parallel and Map."""
+"""Converts the states that contain other states: Parallel and Map."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from node.features.importers.converters.states.fields import field, invalid, obj
 from node.features.importers.converters.states.values import StateDataFlow
 
 BranchConverter = Callable[[Tree, str, int], str]
-"""Adds the states of a branch behind the chain, given their input and how many more loops are around them; the step
-that gives their output."""
+"""A function that appends a branch's states to the chain, and returns the step that gives their output.
+
+It takes the branch, its input, and the number of additional loops that enclose it.
+"""
 
 _INLINE_CONCURRENCY: Final = 40
 _DISTRIBUTED_CONCURRENCY: Final = 10_000
@@ -21,7 +23,10 @@ _ITEMS_MAX: Final = 1_000_000
 
 
 def parallel(values: StateDataFlow, base: str, convert_branch: BranchConverter) -> str:
-    """Branches are edges. With Retry or Catch they are the body of a loop over one item, whose failure is one."""
+    """Convert a Parallel state to parallel edges, and return the expression for its result.
+
+    With Retry or Catch, the branches go in a single-item loop, so that they fail as a unit.
+    """
     chain = values.chain
     branches = objects(chain.where, chain.state, "Branches")
     if not branches:
@@ -114,13 +119,13 @@ def _items(values: StateDataFlow, base: str) -> str:
 
 
 def _item(values: StateDataFlow, loop: str, selector: Any, base: str) -> str:
-    """Begins the body of a loop; the expression for what an item's states get."""
+    """Start the loop's body, and return the expression for the input of one item's states."""
     chain = values.chain
     chain.tail = (loop, "item")
     catchable = [*chain.catchable, loop]
     own = replace(values, context={**values.context, ("Map", "Item"): "{Index: index, Value: item}"})
     item = "item" if selector is None else chain.value("selected", own.payload(selector, base))
-    chain.catchable = catchable  # what fails in the body is the loop's failure
+    chain.catchable = catchable  # a failure in the body is caught on the loop
     return item
 
 

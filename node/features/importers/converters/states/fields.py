@@ -1,4 +1,4 @@
-"""The fields that the States Language has, and reading them with their types checked."""
+"""Lists the fields of each state type, and reads them with type checks."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _KINDS: Final = {str: "a text", dict: "an object", list: "an array", int: "a who
 
 
 class UnsupportedStatesSyntaxError(Exception):
-    """Of a path or a function. The text is a sentence for the report."""
+    """A path or an intrinsic function cannot be converted. The message is a sentence for the import report."""
 
 
 def invalid(where: str, what: str) -> NotImportable:
@@ -45,7 +45,10 @@ def describe_state(name: str) -> str:
 
 
 def field(where: str, tree: Tree, name: str, kind: type, default: Any = ...) -> Any:
-    """Without a default it must be there. No number is negative. Raises NotImportable."""
+    """Return a field of the type `kind`, or raise `NotImportable`.
+
+    The field is required unless there is a default. Numbers must not be negative.
+    """
     if name not in tree:
         if default is ...:
             raise invalid(where, f"{name} is missing")
@@ -61,7 +64,7 @@ def field(where: str, tree: Tree, name: str, kind: type, default: Any = ...) -> 
 
 
 def objects(where: str, tree: Tree, name: str) -> list[Tree]:
-    """An array of objects; without the field an empty one."""
+    """Return a field that must be an array of objects, or an empty list if it is absent."""
     found: list[Tree] = field(where, tree, name, list, [])
     if not all(type(each) is dict for each in found):
         raise invalid(where, f"each element of {name} must be an object")
@@ -76,14 +79,14 @@ def is_jsonata(where: str, tree: Tree, *, otherwise: bool) -> bool:
 
 
 def check_language(where: str, tree: Tree, *, is_jsonata: bool) -> None:
-    """A field of the other query language would be passed over."""
+    """Reject fields of the other query language, which would otherwise be silently ignored."""
     for name in tree:
         if (name in _JSONPATH_ONLY or name.endswith("Path")) if is_jsonata else name in _JSONATA_ONLY:
             raise invalid(where, f"{name[:80]} is no field with {'JSONata' if is_jsonata else 'JSONPath'}")
 
 
 def successors_of(name: str, state: Tree) -> list[str]:
-    """The states that may follow one."""
+    """Return the names of the states that can follow this one."""
     where = describe_state(name)
     kind = field(where, state, "Type", str)
     if kind not in FIELDS:
@@ -103,7 +106,7 @@ def successors_of(name: str, state: Tree) -> list[str]:
 
 
 def without_credentials(state: Tree) -> Tree:
-    """For `_source`: without the role that it assumes, and without the states inside, which have steps of their own."""
+    """Return the state for `_source`, without its IAM role and its nested states, which have their own steps."""
     return {
         name: value
         for name, value in state.items()

@@ -1,4 +1,4 @@
-"""The intrinsic functions, `States.Format(…)` and the others, as expressions of ours."""
+"""Converts intrinsic functions, such as `States.Format(…)`, to native expressions."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from node.features.importers.converters.states.chain import (
 from node.features.importers.converters.states.fields import UnsupportedStatesSyntaxError
 
 DEPTH_MAX: Final = 10
-"""Of calls in each other, as Step Functions has it."""
+"""The nesting limit for calls, as in Step Functions."""
 CALL_CHARS_MAX: Final = 20_000
 UUID: Final = (
     '$join($map($split("xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx", ""), function($c) { '
     '$c = "x" ? $substring("0123456789abcdef", $floor($random() * 16), 1) : '
     '$c = "y" ? $substring("89ab", $floor($random() * 4), 1) : $c }))'
 )
-"""In JSONata, since our expressions have no chance."""
+"""JSONata that generates a UUID, because native expressions have no randomness."""
 
 _REPEATED_CHARS_MAX: Final = 200
 _NAME: Final = re.compile(r"\s*States\.(\w+)\(\s*")
@@ -55,14 +55,14 @@ _FORMULAS: Final[Mapping[tuple[str, int], str]] = {
 
 
 class _Argument(NamedTuple):
-    """`written`: of a text, with its escapes."""
+    """An argument of an intrinsic function. For a string literal, `written` is its source, including escapes."""
 
     value: str
     written: str | None = None
 
 
 def convert_intrinsic(chain: StepChain, text: str, read: Callable[[str], str]) -> str:
-    """The expression for a call. `read` gives that for a path. Raises NoCounterpart."""
+    """Return the expression for a call. `read` converts a path. Raises `UnsupportedStatesSyntaxError`."""
     if len(text) <= CALL_CHARS_MAX:
         value, at = _call(chain, text, 0, read, 1)
         if at == len(text):

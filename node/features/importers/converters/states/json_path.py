@@ -1,7 +1,8 @@
-"""JSONPath. Names, places and slices become expressions of ours; wildcards, lists of places and filters a jq program.
+"""Converts JSONPath to native expressions and jq.
 
-Filters compare as RFC 9535 says. Recursive descent, scripts, functions and patterns are left alone: the
-implementations of JSONPath disagree on them.
+Names, indexes and slices become native expressions. Wildcards, index lists and filters become a jq program, and filters
+compare as in RFC 9535. Recursive descent, scripts, functions and regular expressions are not supported, because
+JSONPath implementations disagree on them.
 """
 
 from __future__ import annotations
@@ -47,7 +48,10 @@ _TEST: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class MultiSelector:
-    """A part that selects any number of values. `program`: in jq. `bounds`: of a slice, as the arguments of ours."""
+    """A path segment that selects any number of values.
+
+    `program` is its jq equivalent. For a slice, `bounds` holds the arguments of the native `slice` function.
+    """
 
     program: str
     bounds: str = ""
@@ -58,19 +62,19 @@ JsonPathSegment = str | int | MultiSelector
 
 @dataclass(frozen=True, slots=True)
 class JsonPath:
-    """`root`: "" for the data, "$" for the context object, or the name of a variable."""
+    """A parsed path. `root` is "" for the data, "$" for the context object, or the name of a variable."""
 
     root: str
     parts: tuple[JsonPathSegment, ...]
 
     @property
     def is_reference(self) -> bool:
-        """Does it name one value?"""
+        """Whether the path selects a single value."""
         return not any(isinstance(part, MultiSelector) for part in self.parts)
 
 
 def parse(text: str) -> JsonPath:
-    """Raises NoCounterpart."""
+    """Parse a path. Raises `UnsupportedStatesSyntaxError`."""
     unknown = UnsupportedStatesSyntaxError(
         f"The path {text[:80]!r} has a form for which there is no exact counterpart."
     )
@@ -90,7 +94,7 @@ def parse(text: str) -> JsonPath:
 
 
 def select_expression(chain: StepChain, base: str, parts: Sequence[JsonPathSegment]) -> str:
-    """The expression for what the parts select. It fails where one before the first `Several` is missing."""
+    """Return the expression that selects `parts`. It fails if one before the first `MultiSelector` is missing."""
     for at, part in enumerate(parts):
         if isinstance(part, str):
             base = member(base, part)
@@ -106,7 +110,7 @@ def select_expression(chain: StepChain, base: str, parts: Sequence[JsonPathSegme
 
 
 def is_present(chain: StepChain, base: str, parts: Sequence[JsonPathSegment]) -> str:
-    """The condition that a reference path leads to a value. It never fails."""
+    """Return a condition that tests whether a reference path exists. The condition never fails."""
     tests = []
     for part in parts:
         if isinstance(part, int):
@@ -118,7 +122,9 @@ def is_present(chain: StepChain, base: str, parts: Sequence[JsonPathSegment]) ->
 
 
 def insert_expression(chain: StepChain, base: str, parts: Sequence[JsonPathSegment], value: str) -> str:
-    """`base` with `value` at a reference path, as ResultPath puts it: objects that are missing on the way are made."""
+    """Return an expression for `base` with `value` at a reference path. Like ResultPath, it creates missing
+    objects.
+    """
     for at in reversed(range(len(parts))):
         part, parent = parts[at], select_expression(chain, base, parts[:at])
         if isinstance(part, int):
@@ -166,7 +172,7 @@ def _to_jq(part: JsonPathSegment) -> str:
 
 
 def _condition(text: str) -> str | None:
-    """Of a filter: comparisons of a field with a constant, joined by && and ||."""
+    """Convert a filter to jq, or return None. It must compare fields with constants, joined by `&&` and `||`."""
     program, at = "", 0
     while found := _TEST.match(text, at):
         values = "[" + " | ".join([".", *map(_to_jq, found["names"].split(".")[1:])]) + "]"

@@ -1,4 +1,4 @@
-"""A state machine, or a branch of one: each state as its steps, and the ways between them."""
+"""Converts a state machine or one of its branches: the steps of each state, and the transitions between them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ from node.language.v2.plan import LOOP_DEPTH_MAX
 
 @dataclass(frozen=True)
 class StateMachineConverter:
-    """`depth`: how many loops are around its states. `is_watched`: a state around them has Retry or Catch."""
+    """Converts the states at one level of nesting.
+
+    `depth` is the number of enclosing loops. `has_error_handler` is true if an enclosing state has Retry or Catch.
+    """
 
     flow: FlowBuilder
     is_jsonata: bool
@@ -30,7 +33,9 @@ class StateMachineConverter:
     has_error_handler: bool = False
 
     def add(self, where: str, tree: Tree, first: StateExit, end_name_hint: str) -> str:
-        """Adds the states of `tree` behind `first`; the step that gives their output. Raises NotImportable."""
+        """Add the states of `tree` after `first`, and return the step that gives their output. Raises
+        `NotImportable`.
+        """
         start, states, successors = _graph(where, tree)
         in_loops = {name for loop in jumps.find_cycles(start, successors) for name in loop.states}
         entries = {name: self.flow.new_id(name) for name in successors}
@@ -49,7 +54,8 @@ class StateMachineConverter:
         for state_exit in wired.ends:
             step, port = jumps.materialize_exit(self.flow, state_exit)
             self.flow.edge(step, end, port)
-        if not wired.ends:  # it always fails, and a step without an edge would run at once
+        # The machine always fails. `end` still needs an incoming edge, or it would run immediately.
+        if not wired.ends:
             self.flow.edge(failing[0], end)
         return end
 
@@ -62,7 +68,10 @@ class StateMachineConverter:
             )
 
     def _state(self, name: str, state: Tree, entry: str, entries: Mapping[str, str]) -> dict[str, JumpState]:
-        """By their first steps: the state, and with Retry the attempt, to which it jumps back."""
+        """Convert one state, and return its jump states, keyed by entry step.
+
+        A state with Retry has a second one for the attempt, which is the target of the backward jump.
+        """
         where = describe_state(name)
         is_jsonata = fields.is_jsonata(where, state, otherwise=self.is_jsonata)
         unknown = sorted(state.keys() - fields.FIELDS[state["Type"]])
@@ -92,7 +101,7 @@ class StateMachineConverter:
         exits = self._add_steps(values, entries)
         chain.steps[:0] = built
         chain.report()
-        constructs.insert(index, constructs.pop())  # before the states in it
+        constructs.insert(index, constructs.pop())  # list it before its nested states
         return built | {entry: JumpState(entry, exits)}
 
     def _add_steps(self, values: StateDataFlow, entries: Mapping[str, str]) -> list[StateExit]:
@@ -143,7 +152,7 @@ class StateMachineConverter:
 
 
 def has_variables(tree: Any) -> bool:
-    """Is there an Assign anywhere? One that is only data costs a few steps, and changes no result."""
+    """Return whether an `Assign` key occurs anywhere. A false match in data only costs a few extra steps."""
     waiting = [tree]
     for each in waiting:
         if isinstance(each, dict) and "Assign" in each:

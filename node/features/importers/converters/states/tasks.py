@@ -1,4 +1,4 @@
-"""The state Task: a request, another state machine, or a service of AWS, which is not carried over."""
+"""Converts Task states. HTTP requests and nested state machines are supported, and other AWS services are not."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from node.features.importers.converters.states.fields import invalid
 from node.features.importers.converters.states.values import StateDataFlow
 
 EXECUTION_S_MAX: Final = 365 * 86_400
-"""Of an execution, as Step Functions has it."""
+"""The maximum duration of an execution in Step Functions."""
 
 _SERVICE_ARN: Final = re.compile(r"arn:[^:]+:states:::(.+)")
 _REQUEST_S_MAX: Final = 60
-"""Of a request, as Step Functions has it."""
+"""The maximum duration of an HTTP request in Step Functions."""
 _REQUEST_ARGUMENTS: Final = frozenset(
     {"ApiEndpoint", "Method", "Headers", "QueryParameters", "RequestBody", "Transform"}
     | {"Authentication", "InvocationConfig"}
@@ -31,7 +31,7 @@ _CHILDREN: Final = ("states:startExecution", "states:startExecution.sync", "stat
 
 
 def task(values: StateDataFlow, base: str) -> str:
-    """Adds the call; the expression for its result."""
+    """Add the steps of the call, and return the expression for its result."""
     chain, state = values.chain, values.chain.state
     if "Resource" not in state:
         raise invalid(chain.where, "Resource is missing")
@@ -68,7 +68,7 @@ def task(values: StateDataFlow, base: str) -> str:
 
 
 def _add_placeholder(values: StateDataFlow, arguments: Any, timeout: Any, reason: str) -> str:
-    """The step that fails gets the arguments as its input, and has what follows a call behind it."""
+    """Add a placeholder that receives the task's arguments, and whose result is processed like that of a call."""
     chain = values.chain
     if isinstance(arguments, dict) and arguments:
         given = "node." + chain.add("arguments", "set", {"values": arguments})
@@ -135,7 +135,8 @@ def _request(values: StateDataFlow, arguments: Tree, timeout: Any) -> str:
         data["timeout"], timeout = TemplatedExpression(f"min({timeout}, {_REQUEST_S_MAX})"), None
     else:
         timeout = min(timeout or _REQUEST_S_MAX, _REQUEST_S_MAX)
-        data["timeout"] = timeout + 1  # the policy's comes first, whose code says that it was the time
+        # Let the policy's timeout fire first, because its error code identifies a timeout.
+        data["timeout"] = timeout + 1
     data |= {"response": "full", "expected_statuses": ["2xx", "3xx", "4xx", "5xx"]}
     chain.catchable.append(chain.add("request", "http", data, **_policy(timeout)))
     response = member("node", chain.tail[0])

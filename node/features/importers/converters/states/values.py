@@ -1,4 +1,4 @@
-"""What the fields of a state compute, in either query language, and how data and variables pass through a state."""
+"""Converts a state's input and output processing, in JSONPath or JSONata, including its variables."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from node.features.importers.converters.states.fields import UnsupportedStatesSy
 from node.features.importers.converters.states.fields import field as checked
 
 START: Final = "start"
-"""The step that gives the input of the state machine."""
+"""The id of the step that returns the state machine's input."""
 STARTED: Final = "started"
-"""The step that gives the time at which it began."""
+"""The id of the step that returns the execution's start time."""
 QUERY_FAILED: Final = "States.QueryEvaluationError"
 
 _NOW: Final = 'formatDate(now(), "%Y-%m-%dT%H:%M:%S.%f").substring(0, 23) + "Z"'
@@ -32,18 +32,21 @@ _ADDED_FUNCTIONS: Final = {
     "$append($parts, [[$filter($all, function($each, $place) { $floor($place / $size) = $at })]]) }, [])] }",
     "range": "function($from, $to, $step) { [0..$floor(($to - $from) / $step)].($from + $ * $step) }",
 }
-"""Step Functions adds these to JSONata, and those of `_MISSING_FUNCTIONS`."""
+"""Functions that Step Functions adds to JSONata. `_MISSING_FUNCTIONS` matches the unsupported ones."""
 _MISSING_FUNCTIONS: Final = re.compile(r"\$(hash|parse)\b|\$(random)\s*\(\s*[^\s)]")
 _STATES_REFERENCE: Final = re.compile(r"\$states\b(?:\.(\w+)(?:\.(\w+)(?:\.(\w+))?)?)?")
 
 
 @dataclass(frozen=True)
 class StateDataFlow:
-    """All fields but `chain` and the flags are expressions.
+    """Builds the expressions for the data that flows through one state.
 
-    `raw`: the state's input. `variables`: None where the machine assigns none. `context`: what the context object has
-    here, by its first two names. `results`: `result` or `errorOutput`, where JSONata may read them. `is_watched`: a
-    Retry or Catch, of this state or of one around it, asks for the names of errors.
+    All fields except `chain` and the flags hold expressions.
+    - `raw`: the state's input.
+    - `variables`: the variables, or None if the state machine assigns none.
+    - `context`: the entries of the context object, keyed by their first two path segments.
+    - `results`: `result` or `errorOutput`, where JSONata may read them.
+    - `has_error_handler`: a Retry or Catch of this or an enclosing state needs error names.
     """
 
     chain: StepChain
@@ -55,13 +58,13 @@ class StateDataFlow:
     results: Mapping[str, str] = field(default_factory=dict)
 
     def pack(self, data: str, variables: str | None = None) -> str:
-        """What goes from state to state: the data, with the variables if there are any."""
+        """Return the value that passes between states: the data, together with the variables if there are any."""
         return (
             data if self.variables is None else f"{{data: {data}, variables: {variables or self.variables}}}"
         )
 
     def effective_input(self) -> str:
-        """The input after InputPath."""
+        """Return the state's input after InputPath is applied."""
         path = self.chain.state.get("InputPath", "$")
         if path == "$" or path is None:
             return self.raw if path else "{}"
@@ -70,9 +73,10 @@ class StateDataFlow:
         )
 
     def state_output(self, tree: Tree, result: str, *, assigned_from: str = "", as_name: str = "") -> str:
-        """What is carried on, after the ResultPath, OutputPath, Output and Assign of `tree`: a state, rule or catcher.
+        """Return the value for the next state, after applying ResultPath, OutputPath, Output and Assign.
 
-        `assigned_from`: the `$` of Assign, if it is not `result`. `as_name`: of `result` in `$states`.
+        `tree` is the state, rule or catcher that has these fields. `assigned_from` is the `$` of Assign, if that is not
+        `result`. `as_name` is the name of `result` in `$states`.
         """
         own = replace(self, results={as_name: result}) if as_name else self
         variables = None
@@ -88,7 +92,9 @@ class StateDataFlow:
         return self.pack(output, variables)
 
     def payload(self, tree: Any, base: str) -> Any:
-        """A payload template, with Computed in the places of its paths, calls or JSONata. `base`: its `$`."""
+        """Convert a payload template, in which `$` is `base`. Paths, calls and JSONata become
+        `TemplatedExpression`.
+        """
         if isinstance(tree, list):
             return [self.payload(each, base) for each in tree]
         if not isinstance(tree, dict):
@@ -107,7 +113,7 @@ class StateDataFlow:
         return found
 
     def arguments(self, base: str) -> Any:
-        """Parameters or Arguments as a payload; without them `base`."""
+        """Return the converted Parameters or Arguments, or `base` if the state has none."""
         name = "Arguments" if self.is_jsonata else "Parameters"
         return (
             self.payload(self.chain.state[name], base)
@@ -116,7 +122,7 @@ class StateDataFlow:
         )
 
     def setting(self, tree: Tree, name: str, kind: type, base: str) -> Any:
-        """A field that may be computed, by `…Path` or by JSONata; None without it."""
+        """Return a field that may be a literal, a `…Path` or JSONata, or None if it is absent."""
         if f"{name}Path" in tree:
             if name in tree:
                 raise invalid(self.chain.where, f"it has both {name} and {name}Path")
@@ -131,7 +137,7 @@ class StateDataFlow:
         return self.is_jsonata and isinstance(value, str) and value.startswith("{%") and value.endswith("%}")
 
     def read(self, text: str, base: str) -> str:
-        """A path, or a call of an intrinsic function."""
+        """Return the expression for a path or for a call of an intrinsic function."""
         try:
             if not text.startswith("$"):
                 return intrinsics.convert_intrinsic(self.chain, text, lambda path: self.read(path, base))
@@ -144,7 +150,9 @@ class StateDataFlow:
     def resolve_root(
         self, path: json_path.JsonPath, base: str
     ) -> tuple[str, Sequence[json_path.JsonPathSegment]]:
-        """Where a path begins, and its parts from there. Raises NoCounterpart."""
+        """Return the expression for a path's root, and the remaining segments. Raises
+        `UnsupportedStatesSyntaxError`.
+        """
         if path.root != "$":
             return (self.variables or "{}", (path.root, *path.parts)) if path.root else (base, path.parts)
         names = tuple(each if isinstance(each, str) else "" for each in path.parts[:2])
@@ -154,7 +162,7 @@ class StateDataFlow:
         return literal(known), path.parts
 
     def _context(self, names: Sequence[str]) -> Tree:
-        """The part of the context object that begins with these names."""
+        """Return the entries of the context object whose paths start with `names`."""
         if names and names[0] == "Task":
             raise UnsupportedStatesSyntaxError(
                 "There is no task token: a `wait_signal` step and its link do that here."
@@ -176,7 +184,7 @@ class StateDataFlow:
         return found
 
     def _apply_output_paths(self, tree: Tree, result: str) -> str:
-        """ResultPath, then OutputPath."""
+        """Apply ResultPath, and then OutputPath."""
         chain = self.chain
         result_path, output_path = (
             tree[name] and checked(chain.where, tree, name, str) if name in tree else "$"
@@ -244,7 +252,7 @@ class StateDataFlow:
         return f"node.{step}"
 
     def _states(self, source: str) -> Tree:
-        """As much of `$states` as the expression may read."""
+        """Return the parts of `$states` that the expression may read."""
         offered = {"input": self.raw, **self.results}
         states: Tree = {}
         for name, *inner in dict.fromkeys(_STATES_REFERENCE.findall(source)):

@@ -1,6 +1,6 @@
-"""From a workflow to a template that others may see. Pure.
+"""Turns a workflow into a template that is safe to share. This package does no I/O.
 
-`checking.py` says what keeps a template from being published; it looks at every text of it (`pieces.py`) for secrets
-(`secrets.py`) and for addresses (`addresses.py`). `proposals.py` finds parameters, `drawn.py` makes a sample of an
-execution, and `draft.py` the files of both.
+Start with `checks.py`, which finds the problems that block publication. It scans every string (`fragments.py`) for
+secrets (`secrets.py`) and private addresses (`addresses.py`). `proposals.py` suggests parameters, `execution_sample.py`
+builds a sample from an execution, and `draft.py` produces the template files from both.
 """

@@ -1,4 +1,4 @@
-"""Addresses that tell of an inner network, and those of people's mail. No name is looked up."""
+"""Detects internal network addresses and personal email addresses, without DNS lookups."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ _URL_CREDENTIALS: Final = re.compile(r"://[^\s/?#\"'<>]{0,500}@")
 
 
 def decoded_variants(text: str) -> list[str]:
-    """As it stands, and as a program that is given it as an address takes it."""
+    """Return the text and, if different, its percent-decoded and normalized form as a URL parser sees it."""
     plain = unquote(text) if "%" in text else text
     if not plain.isascii():
         plain = unicodedata.normalize("NFKC", plain).replace("\u3002", ".")
@@ -62,7 +62,7 @@ def decoded_variants(text: str) -> list[str]:
 
 
 def internal_addresses(text: str, name: str = "") -> Iterator[tuple[str, str]]:
-    """(each as it is written, what it is). `name`: the key that the text stands under."""
+    """Yield (host as written, description) for each internal address. `name` is the text's field name."""
     hosts = [found[2] for found in _URL.finditer(text) if found[1].lower() not in _HOSTLESS_SCHEMES]
     hosts += _ASSIGNED.findall(text) + _LOCALHOST.findall(text) + _IPV4.findall(text)
     hosts += [each for each in _NAME.findall(text) if not _VARIABLE_REFERENCE.match(each)]
@@ -75,7 +75,7 @@ def internal_addresses(text: str, name: str = "") -> Iterator[tuple[str, str]]:
 
 
 def describe_internal_host(host: str) -> str:
-    """Empty for a public one, and for what is no host."""
+    """Return the kind of internal address that `host` is, or "" if it is public or not a host."""
     host = host.lower().strip("[]").partition("%")[0].rstrip(".")
     address = _ipv6(host) if ":" in host else _ipv4(host)
     if address is not None:
@@ -88,7 +88,7 @@ def describe_internal_host(host: str) -> str:
 
 
 def mail_addresses(text: str) -> Iterator[str]:
-    """But those under the domains that are reserved for examples (RFC 2606), and those that nobody reads."""
+    """Yield the email addresses in the text, except no-reply addresses and example domains (RFC 2606)."""
     for found in MAIL.finditer(_URL_CREDENTIALS.sub("://", text)) if "@" in text else ():
         if not (
             is_example_domain(found[2])
@@ -99,12 +99,15 @@ def mail_addresses(text: str) -> Iterator[str]:
 
 
 def is_example_domain(host: str) -> bool:
-    """Is it under a domain that belongs to nobody?"""
+    """Return whether the host is under a domain that is reserved for examples and tests."""
     return _EXAMPLE_DOMAIN.search(host) is not None
 
 
 def _ipv4(host: str) -> IPv4Address | None:
-    """As inet_aton reads it: one to four numbers, decimal, octal or hexadecimal, of which the last fills the rest."""
+    """Parse an IPv4 address as `inet_aton` does.
+
+    It has one to four decimal, octal or hexadecimal numbers. The last number fills the remaining bytes.
+    """
     parts = host.split(".")
     if len(parts) > 4 or not all(re.fullmatch("0x[0-9a-f]+|[0-9]+", each) for each in parts):
         return None
@@ -117,7 +120,7 @@ def _ipv4(host: str) -> IPv4Address | None:
 
 
 def _ipv6(host: str) -> IPv4Address | IPv6Address | None:
-    """The address of IPv4 in it, if it stands for one."""
+    """Parse an IPv6 address. If it embeds an IPv4 address, return that instead."""
     try:
         address = IPv6Address(host)
     except ValueError:

@@ -1,8 +1,9 @@
-"""What keeps a template from being published. No finding quotes a secret or an address.
+"""Finds the problems that block publishing a template. Findings never quote a secret or an address.
 
-`allowed` in template.json is the way out of a false alarm, and everybody who reads the template sees it:
+To suppress a false positive, add it to `allowed` in template.json, where every reader of the template can see it:
 
-    "allowed": [{"value": "10.0.0.1", "why": "…"}, {"branch": "send:error", "why": "…"}, {"file": "a.zip", "why": "…"}]
+    "allowed": [{"value": "10.0.0.1", "why": "…"}, {"branch": "send:error", "why": "…"},
+                {"file": "a.zip", "why": "…"}]
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ from node.language.loading.source import SourceInvalid, decode_text, read_source
 METADATA_FILE: Final = "template.json"
 WORKFLOW_FILE: Final = "workflow.json"
 ALLOWED: Final = "allowed"
-_DIFFERENCES_MAX: Final = 5  # told of one sample
+_DIFFERENCES_MAX: Final = 5  # reported per sample
 _ADVICE: Final = {
     "secret": "keep it in a connection or a secret, and change it if others have seen it",
     "address": "make it a parameter, or write one under example.com",
@@ -46,14 +47,17 @@ _ADVICE: Final = {
 }
 
 SampleRunner = Callable[[Tree, Tree], SampleVerdict]
-"""A workflow on a sample. Raises LoadError."""
+"""Runs a workflow on a sample. Raises `LoadError`."""
 VaultScanner = Callable[[Sequence[str]], Mapping[str, Sequence[tuple[str, str]]]]
-"""Of these texts, those that have something of a vault, with (that part of the text, what it is)."""
+"""Maps each given text that contains a vault value to its (matching substring, description) pairs."""
 
 
 class TemplateFinding(Struct, frozen=True, omit_defaults=True):
-    """`file`: within the catalogue. `place`: as parameters name places, or the keys that lead there. `allowed`: why it
-    does not count."""
+    """A problem that was found in a template.
+
+    `file` is relative to the catalogue. `place` is written like a parameter target, or as a path of keys. If the
+    finding is allowlisted, `allowed` holds the reason.
+    """
 
     kind: str
     file: str
@@ -64,8 +68,11 @@ class TemplateFinding(Struct, frozen=True, omit_defaults=True):
 
 
 class AllowlistEntry(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """It has one of: a `value` that may stand in the template, a `branch` (`STEP:PORT`) that no sample need take, a
-    `file` that need not be readable."""
+    """An entry of `allowed` in template.json.
+
+    It has exactly one of: a `value` that may appear in the template, a `branch` (`STEP:PORT`) that no sample has to
+    cover, or a `file` that need not be readable.
+    """
 
     value: str = ""
     branch: str = ""
@@ -78,7 +85,7 @@ class _RawFinding(NamedTuple):
     file: str
     path: Path
     message: str
-    quotes: str = ""  # what is said beyond that, which may have values of the template
+    quotes: str = ""  # extra detail, which may contain values from the template
     line: int = 0
     allowed: str = ""
 
@@ -86,7 +93,10 @@ class _RawFinding(NamedTuple):
 def check_template(
     name: str, files: Mapping[str, bytes], run: SampleRunner, known: VaultScanner | None = None
 ) -> list[TemplateFinding]:
-    """Of one template; `files` by their paths within it. Runs its schemas and its samples."""
+    """Return the findings for one template, whose `files` are keyed by their paths in its folder.
+
+    This evaluates the template's schemas and runs its samples.
+    """
     return _TemplateChecker(name, files, run, known).findings()
 
 
@@ -99,11 +109,11 @@ class _TemplateChecker:
             fragment for path in sorted(files) for fragment in extract_fragments(path, files[path])
         ]
         self._allowances: list[AllowlistEntry] = []
-        self._hidden: set[str] = set()  # texts in which something was found
+        self._hidden: set[str] = set()  # texts with a finding, which must be redacted
 
     def findings(self) -> list[TemplateFinding]:
         found = [*self._check_allowlist(), *self._check_texts()]
-        # A message may have a part of a value, or what was computed from it.
+        # A message could leak part of a sensitive value, or something computed from it.
         may_quote = not any(each.kind in _ADVICE and not each.allowed for each in found)
         try:
             template = read_template(self._name, self._files)
@@ -313,7 +323,7 @@ class _TemplateChecker:
 def _sensitive_values(
     fragment: TextFragment, known: Sequence[tuple[str, str]]
 ) -> Iterator[tuple[str, str, str]]:
-    """(kind, value, what it is)."""
+    """Yield (kind, value, description) for each secret or address in the fragment."""
     yield from (("secret", value, f"the value of {what}") for value, what in known)
     yield from (("secret", value, f"looks like a secret ({what})") for value, what in secrets_in(fragment))
     for text in decoded_variants(fragment.text or ""):
@@ -342,7 +352,10 @@ def _load_error_findings(error: LoadError, kind: str, file: str, message: str) -
 
 
 def _is_read(template: Template, path: Path) -> bool:
-    """In doubt it is: a Python step may read any input, and so may `inputs[name]`."""
+    """Return whether any step may read the value at `path`.
+
+    Returns True when unsure: a Python step can read any input, and so can `inputs[name]`.
+    """
     workflow = template.workflow
     if path[:2] == ("workflow", "nodes") and path[3] == "data":
         return path[4] != "label" and not str(path[4]).startswith("_")

@@ -1,4 +1,4 @@
-"""A template in the making: a workflow, and what was published under its name before."""
+"""Builds the files of a template from a workflow and the previously published version, if any."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ from node.language.loading.source import decode_text
 from node.language.versions.layout import as_json, format_json_like, parse_tree
 
 DECLINED: Final = "declined"
-"""In template.json: the places that are not proposed again."""
+"""The key in template.json that lists the targets which should not be proposed again."""
 _NOT_PUBLISHED: Final = (ORIGIN_KEY, "_samples")
 _CLUSTER_SPECIFIC_KEYS: Final = ("workflow", "version", "calendar", "on_closed", "after", "tell", "tags")
-"""Of a schedule."""
+"""Schedule keys that only make sense in one cluster and are not published."""
 _README: Final = """# {title}
 
 {description}
@@ -41,11 +41,13 @@ Say what people usually adapt, beside the parameters.
 
 
 class TemplateDraft:
-    """Owner of the workflow and of `about`, which is template.json. `before`: the files that its folder has.
-    `schedule`: takes the place of what that suggests.
+    """A template that is being prepared for publication: its workflow and `metadata` (template.json).
 
-    `replaced`: what has taken the place of addresses, for the texts of new samples. `notes`: for the person.
-    Raises TemplateInvalid for what is there."""
+    `existing_files` is the current content of its folder. `schedule`, if given, replaces the schedule suggested there.
+    `replaced` maps addresses to their placeholders, for use in new samples. `notes` collects messages for the user.
+
+    Raises `TemplateInvalid` if the existing files are invalid.
+    """
 
     def __init__(
         self, name: str, workflow: Tree, existing_files: Mapping[str, bytes], schedule: Tree | None = None
@@ -79,28 +81,28 @@ class TemplateDraft:
             "schedule": self.old and self.old.about.schedule,
         }
         self.settled: list[tuple[ParameterProposal, str]] = []
-        """With the names of the parameters that were there for them."""
-        # A schedule that stays as it was has been decided on.
+        """Proposals that an existing parameter already covers, each with that parameter's name."""
+        # An unchanged schedule was already reviewed, so it yields no proposals.
         proposals = propose_parameters(self._document | ({"schedule": None} if schedule is None else {}))
         self.proposals = self._reapply_parameters(proposals)
-        """Those on which nobody has decided yet."""
+        """Proposals that the user has not yet accepted or declined."""
 
     def accept(self, proposal: ParameterProposal, name: str) -> None:
-        """Under a name that `is_free`."""
+        """Turn the proposal into a parameter. `name` must pass `is_name_available`."""
         self.parameters[name] = proposal.declaration(name)
         self._replace_value(proposal, input_name(name), proposal.default(name))
 
     def decline(self, proposal: ParameterProposal) -> None:
-        """Its value stays."""
+        """Leave the proposal's value in the workflow, and do not propose it again."""
         self.metadata[DECLINED] = [*self._declined(), *proposal.at]
 
     def is_name_available(self, proposal: ParameterProposal, name: str) -> bool:
-        """Can the proposal have this name?"""
+        """Return whether `name` can be used for the proposal without clashing with a parameter or input."""
         is_input = proposal.kind == "origin" and input_name(name) in (self.workflow.get("inputs") or ())
         return name not in self.parameters and not is_input
 
     def files(self) -> dict[str, bytes]:
-        """All of the folder. Those that were there keep their layout."""
+        """Return all files of the template folder. Existing files retain their formatting."""
         trees = {"workflow.json": self.workflow, "template.json": self.metadata}
         trees |= {f"samples/{name}.json": sample for name, sample in self.samples.items()}
         description = self.metadata.get("description") or "Say what it does, and for whom."
@@ -113,7 +115,10 @@ class TemplateDraft:
         return declined if isinstance(declined, list) else []
 
     def _reapply_parameters(self, proposals: list[ParameterProposal]) -> list[ParameterProposal]:
-        """Where one has hidden a value it does so again, also at new places of that value."""
+        """Apply the previously published parameters, and return the proposals that they do not cover.
+
+        A parameter that replaced a value before does so again, including at new occurrences of the value.
+        """
         paths = {at: target_path(at, self._document) for each in proposals for at in each.at}
         for name, declared in self.parameters.items():
             for proposal in [each for each in proposals if each.kind == "origin"]:
@@ -169,7 +174,7 @@ class TemplateDraft:
             declared["at"], proposal.at = [*_targets_of(declared), *proposal.at], []
 
     def _previous_input_name(self, proposal: ParameterProposal) -> str:
-        """With which one of its places began when it was last published."""
+        """Return the input that one of the proposal's URLs started with in the published version, or ""."""
         for path in filter(None, (target_path(at, self._old_document) for at in proposal.at)):
             found = re.match(r"\{\{ inputs\.(\w+) \}\}", str(value_at(self._old_document, path)))
             if (
@@ -193,7 +198,7 @@ class TemplateDraft:
         self._note_replaced(proposal, default)
 
     def _note_replaced(self, proposal: ParameterProposal, default: Any) -> None:
-        """Answers and errors repeat what they were sent to."""
+        """Record the placeholder for an address, because responses and errors in samples often echo it."""
         if proposal.kind == "mail" and (new := MAIL.search(str(default))):
             olds = [each[0] for each in MAIL.finditer(str(proposal.value)) if not is_example_domain(each[2])]
             self.replaced |= dict.fromkeys(olds, new[0])
@@ -208,12 +213,12 @@ class TemplateDraft:
 
 
 def slug_of(text: str, *, between: str = "-") -> str:
-    """A name of a template, a sample or a parameter that is like it; empty where it has nothing to make one of."""
+    """Convert text to a template, sample or parameter name, or to "" if it has no usable characters."""
     return re.sub(r"[^a-z0-9_-]+", between, text.lower()).strip("-_")[:60]
 
 
 def next_version(version: str) -> str:
-    """1.4.2 is followed by 1.5.0; of another form the last number rises."""
+    """Return the next minor version (1.4.2 becomes 1.5.0). In other formats, increment the last number."""
     if found := re.fullmatch(r"(v?\d+)\.(\d+)\.\d+", version):
         return f"{found[1]}.{int(found[2]) + 1}.0"
     raised, count = re.subn(r"\d+(?=\D*$)", lambda last: f"{int(last[0]) + 1:0{len(last[0])}}", version)
@@ -221,7 +226,10 @@ def next_version(version: str) -> str:
 
 
 def _publishable_copy(workflow: Tree, name: str) -> Tree:
-    """The project's own packages are those of the release that uses the template."""
+    """Return a copy of the workflow without its origin, sample data and first-party package pins.
+
+    First-party packages take their version from the release that uses the template.
+    """
     tree = copy.deepcopy({key: each for key, each in workflow.items() if key not in _NOT_PUBLISHED})
     tree["workflow_id"] = name
     if isinstance(pins := tree.get("packages"), dict):

@@ -1,4 +1,4 @@
-"""A sample that is drawn from an execution: what its steps with an effect gave, and what a trial makes of that."""
+"""Builds a sample from an execution: the results of its steps with effects, and the expected outcome."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _DIFFERS: Final = object()
 
 
 def sample_results(plan: Plan, runs: Iterable[SampleStepRun], masks: Collection[str]) -> Tree:
-    """`results` of the sample, as JSON. A result that is one of `masks` stays that."""
+    """Return the sample's `results` as JSON. A result that is one of `masks` is left unchanged."""
     mocked, loops = steps_needing_mocks(plan), enclosing_loops_by_step(plan)
     runs = sorted(runs, key=lambda run: run.path)
     rounds = {
@@ -55,12 +55,12 @@ def sample_results(plan: Plan, runs: Iterable[SampleStepRun], masks: Collection[
 
 
 def masked_paths(sample: Tree, masks: Collection[str]) -> list[Path]:
-    """Where it has one of the masks for a value."""
+    """Return the paths in the sample whose value is one of `masks`."""
     return [path for path, value in leaves(sample) if type(value) is str and value in masks]
 
 
 def to_sample_json(value: Value) -> Any:
-    """As a sample has it. A file that is a text can be read there."""
+    """Convert a value to the JSON form used in samples. Text files are written as readable text."""
     if type(value) is dict:
         return {name: to_sample_json(each) for name, each in value.items()}
     if type(value) is list:
@@ -79,7 +79,10 @@ def to_sample_json(value: Value) -> Any:
 
 
 def derive_expectation(first: SampleVerdict, second: SampleVerdict) -> Tree:
-    """`expect` or `expect_error`, of two trials on one sample: what differs between them is not expected."""
+    """Return `expect` or `expect_error` from two test runs on the same sample.
+
+    Output that differs between the two runs is left out of the expectation.
+    """
     if first.error is not None:
         return {"expect_error": {name: first.error[name] for name in ("code", "node") if first.error[name]}}
     stable = _stable_part(to_sample_json(first.final_output), to_sample_json(second.final_output))
@@ -99,7 +102,7 @@ def _stable_part(one: Any, other: Any) -> Any:
 
 
 def replace_strings(value: Any, replacements: Mapping[str, str]) -> Any:
-    """In all its texts and keys; the longest first."""
+    """Apply the replacements to all strings and keys in `value`, the longest search string first."""
     if isinstance(value, dict):
         return {
             replace_strings(key, replacements): replace_strings(each, replacements)

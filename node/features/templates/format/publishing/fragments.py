@@ -1,4 +1,4 @@
-"""Every text that a file has, with its line and its place: also those in the files that a sample has in base64."""
+"""Extracts every string from a file with its line and path, including from files embedded as base64."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from node.features.templates.format.parameters import Path
 from node.language.loading.source import SourceInvalid, decode_text, read_source
 
 unpacked_bytes_max: Final = 16 * 1024 * 1024
-"""Of all the archives in one file. Beyond it, as beyond `nesting_max`, the rest counts as unreadable."""
+"""The limit on the unpacked size of all archives in one file.
+
+Content beyond this limit or beyond `nesting_max` is reported as unreadable.
+"""
 nesting_max: Final = 4
 
 _TOKEN: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"|[][{},]|[^][{},:"\s]+')
@@ -26,8 +29,11 @@ _UNPACK_ERRORS: Final = (zipfile.BadZipFile, zlib.error, OSError, EOFError, Runt
 
 
 class TextFragment(NamedTuple):
-    """`path`: in JSON, to the value, or through the key that it is. `name`: the key that it stands under. `is_raw`: it
-    comes out of an archive or a file that is no text, where random strings are usual. `text` None: unreadable."""
+    """A string found in a file. `text` is None if the content is unreadable.
+
+    In JSON, `path` leads to the value, or ends with the key if the string is a key. `name` is the key that holds the
+    value. `is_raw` means that it comes from an archive or binary file, where random-looking strings are normal.
+    """
 
     file: str
     line: int
@@ -38,7 +44,7 @@ class TextFragment(NamedTuple):
 
 
 def extract_fragments(file: str, content: bytes) -> Iterator[TextFragment]:
-    """Its own name first."""
+    """Yield the file's name, and then every string in its content."""
     unpacker, whole = _Unpacker(), TextFragment(file, 1, (), file)
     yield whole._replace(is_raw=True)
     text = _text_of(content)
@@ -50,7 +56,7 @@ def extract_fragments(file: str, content: bytes) -> Iterator[TextFragment]:
 
 
 def leaves(value: Any, path: Path = ()) -> Iterator[tuple[Path, Any]]:
-    """Its values that hold no others, with their paths."""
+    """Yield (path, value) for each scalar or empty container in `value`."""
     if value and isinstance(value, dict | list):
         for key, each in value.items() if isinstance(value, dict) else enumerate(value):
             yield from leaves(each, (*path, key))
@@ -59,7 +65,7 @@ def leaves(value: Any, path: Path = ()) -> Iterator[tuple[Path, Any]]:
 
 
 class _Unpacker:
-    """Owner of what is left of `unpacked_bytes_max`."""
+    """Unpacks embedded files and archives within the budget of `unpacked_bytes_max`."""
 
     def __init__(self) -> None:
         self._bytes_left = unpacked_bytes_max
@@ -76,7 +82,7 @@ class _Unpacker:
                 yield from self.file_fragments(fragment, content, depth + 1)
 
     def file_fragments(self, at: TextFragment, content: bytes, depth: int) -> Iterator[TextFragment]:
-        """All that it has stands `at` one place."""
+        """Yield the strings of an embedded file, all attributed to the location of `at`."""
         at = at._replace(name="")
         if depth > nesting_max:
             yield at._replace(text=None)
@@ -123,7 +129,10 @@ def _text_fragments(at: TextFragment, text: str) -> Iterator[TextFragment]:
 
 
 def _json_fragments(at: TextFragment, text: str) -> Iterator[TextFragment]:
-    """By its tokens: a parser keeps only the last value of a key that stands twice, and no line."""
+    """Yield the keys and scalars of a JSON text.
+
+    This scans tokens, because a parser gives no line numbers and drops all but the last value of a duplicate key.
+    """
     path: list[str | int] = []
     line, seen, wants_key = 1, 0, False
     for token in _TOKEN.finditer(text):
@@ -162,7 +171,7 @@ def _text_of(content: bytes) -> str | None:
     try:
         text = decode_text(content)
     except SourceInvalid:
-        text = content.decode("latin-1")  # as spreadsheets save it
+        text = content.decode("latin-1")  # common in spreadsheet exports
         return None if re.search("[\0-\b\x0e-\x1f]", text) else text
     is_misread = (
         not content.startswith((b"\xff\xfe", b"\xfe\xff")) and b"\0" in content[:2] and not text[:4].isascii()

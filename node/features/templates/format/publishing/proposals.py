@@ -1,4 +1,4 @@
-"""What in a workflow belongs to the place where it runs: connections, addresses, names of files and of queues."""
+"""Proposes parameters for environment-specific values: connections, addresses, file and queue names."""
 
 from __future__ import annotations
 
@@ -27,8 +27,11 @@ _ADDRESSES: Final = ("url", "origin", "host", "mail")
 
 @dataclass(slots=True)
 class ParameterProposal:
-    """One value at all its places. `kind`: connection, url, host, mail, file, queue; or origin, with which addresses
-    that are templates begin: an answer replaces a whole field, so that becomes an input. `wish`: for its name."""
+    """A value that could become a parameter, with all targets where it occurs.
+
+    `kind` is connection, url, host, mail, file, queue or origin. An origin is the scheme and host of a URL that
+    contains expressions. It becomes a workflow input, because a parameter can only replace a whole field.
+    """
 
     kind: str
     suggested_name: str
@@ -37,19 +40,19 @@ class ParameterProposal:
 
     @property
     def is_address(self) -> bool:
-        """Then no default can be right for anybody, and an answer is required."""
+        """Whether the value is an address. Addresses have no useful default, so they require an answer."""
         return self.kind in _ADDRESSES
 
     @property
     def display_value(self) -> str:
-        """The value, without the login, path and query of an address: keys stand there."""
+        """The value to display. URLs omit their credentials, path and query, which may contain API keys."""
         found = ORIGIN.match(self.value) if self.kind in ("url", "origin") else None
         if found is None:
             return ", ".join(self.value) if isinstance(self.value, list) else str(self.value)
         return found[1] + found[2] + ("/…" if self.value[found.end() :].strip("/") else "")
 
     def default(self, name: str) -> Any:
-        """What tells nothing of the value, but the ending of a file."""
+        """Return a placeholder that reveals nothing about the value except a file extension."""
         word = name.replace("_", "-").strip("-")
         if self.kind == "mail":
             return [f"{word}@example.com"] if isinstance(self.value, list) else f"{word}@example.com"
@@ -61,7 +64,7 @@ class ParameterProposal:
         return "default" if self.at[0].endswith("policy.queue") else word
 
     def declaration(self, name: str) -> Tree:
-        """As template.json has it."""
+        """Return the parameter's declaration for template.json."""
         at = [f"inputs.{input_name(name)}"] if self.kind == "origin" else self.at
         schema: Tree = {"type": "string"}
         if self.kind in ("url", "origin"):
@@ -75,12 +78,12 @@ class ParameterProposal:
 
 
 def input_name(parameter: str) -> str:
-    """Of the input that an origin becomes."""
+    """Return the name of the workflow input that an origin parameter sets."""
     return parameter.replace("-", "_")
 
 
 def propose_parameters(document: Tree) -> list[ParameterProposal]:
-    """`whole`: `{"workflow": …, "schedule": …}`. In the order of the steps."""
+    """Return the proposals for `{"workflow": …, "schedule": …}`, in step order."""
     found: dict[tuple[str, str, str], ParameterProposal] = {}
     for at, kind, suggested_name, value in _candidates(document):
         if target_path(at, document) and not is_executable_at(at, document):
@@ -94,7 +97,7 @@ def propose_parameters(document: Tree) -> list[ParameterProposal]:
 
 
 def _candidates(document: Tree) -> Iterator[tuple[str, str, str, Any]]:
-    """(place, kind, wish, value)."""
+    """Yield (target, kind, suggested name, value) for each environment-specific value."""
     workflow = document["workflow"]
     has_templates = str(workflow.get("language")) == "2"
     inputs = workflow.get("inputs")
@@ -153,7 +156,7 @@ def _schedule_candidates(schedule: Tree) -> Iterator[tuple[str, str, str, Any]]:
 
 
 def _fields(value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
-    """A list of mail addresses is one."""
+    """Yield (path, value) for each leaf field. A list of email addresses counts as one field."""
     if path and (not isinstance(value, dict | list) or _is_mail(value)):
         yield path, value
     elif isinstance(value, dict) or (path and isinstance(value, list)):
@@ -163,7 +166,10 @@ def _fields(value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
 
 
 def _kind_of(value: Any, name: str, step_type: str | None, *, has_templates: bool) -> str:
-    """`step_type` None: the name of the field does not tell of files and queues."""
+    """Return the proposal kind of a value, or "" if it should not become a parameter.
+
+    If `step_type` is None, the field name is not used to recognize files and queues.
+    """
     if _is_mail(value):
         return "mail"
     if not isinstance(value, str) or not value:

@@ -1,6 +1,7 @@
-"""What looks like a secret: by the patterns of detect-secrets, and by those that an import takes keys out with.
+"""Finds likely secrets with the patterns of detect-secrets and of the workflow importer's key removal.
 
-Only `analyze_string` of its detectors is called. That sends nothing, and knows no comment that switches it off.
+The detectors are only used through their patterns and `analyze_string`, which makes no network requests and ignores
+suppression comments.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _KEYWORD_DETECTOR: Final = KeywordDetector()
 _KEYWORD: Final = re.compile(
     rf"""(?:{"|".join(DENYLIST)})\w{{0,30}}+[]'"]{{0,2}}\s{{0,9}}[:=]""", re.IGNORECASE
 )
-"""The detector sees only what follows one: on a long word it takes cubic time."""
+"""The keyword detector only gets the text at these matches, because it takes cubic time on long words."""
 _ASSIGNED: Final = re.compile(r"\b(?:password|passwd|pwd)=([^\s;&\"'(),]{4,}+)(?![(),])", re.IGNORECASE)
 _PLACEHOLDER: Final = re.compile(r"\{\{|\[secret |^\$|^<.*>$|^%\(?\w*\)?s$|^[\W_]*$|^[xX]+$")
 _DIGEST_FIELD: Final = re.compile(
@@ -41,20 +42,20 @@ _WINDOW: Final = 2000  # some of the patterns take quadratic time
 _OVERLAP: Final = 500
 _VALUE_CHARS_MAX: Final = 150
 keywords_max: Final = 2000
-"""In one template: each takes the detector up to a millisecond."""
+"""The limit on keyword matches per template. The detector needs up to a millisecond for each."""
 
 
 def count_keywords(fragment: TextFragment) -> int:
-    """How often its text has the like of `password=`."""
+    """Count the occurrences of keywords such as `password=` in the fragment."""
     return sum(1 for _ in _KEYWORD.finditer(fragment.text or ""))
 
 
 def secrets_in(fragment: TextFragment) -> Iterator[tuple[str, str]]:
-    """(each, what it looks like); one may come more than once."""
+    """Yield (value, description) for each likely secret. A value may be yielded more than once."""
     text = fragment.text or ""
     if len(text) < 4:
         return
-    # A hook names the secret that it is signed with.
+    # A webhook's `secret` field holds the name of its signing secret, not the value.
     name = (
         "" if fragment.name == "secret" and fragment.path[:2] == ("schedule", "when") else fragment.name[-80:]
     )
@@ -79,11 +80,11 @@ def _scan_line(fragment: TextFragment, name: str, text: str) -> Iterator[tuple[s
         keys.append(key)
         return ""
 
-    # Outside a request a `key` is mostly that of a file, a message or a cache.
+    # Outside of an HTTP request, `key` usually identifies a file, a message or a cache entry.
     is_sent = any(each in ("headers", "query") for each in fragment.path)
     replace_credentials(collect, name if is_sent or name.lower() not in ("key", "code") else "", text)
     keys += _ASSIGNED.findall(text)
-    searched = text if " " in text else line  # a sentence under such a name is about a password, not one
+    searched = text if " " in text else line  # a sentence in such a field describes a password and is not one
     for found in _KEYWORD.finditer(searched):
         keys += _KEYWORD_DETECTOR.analyze_string(searched[found.start() : found.end() + _VALUE_CHARS_MAX])
     yield from ((each, "a key or a password, by its name or form") for each in keys if each in text)
