@@ -16,7 +16,7 @@ if "node.coordinator.leader.task_metrics" in sys.modules:  # the node itself; it
     from node.telemetry.histograms import Histogram
     from raft.driver import Raft
 
-    for method in ("handed_out", "ended", "lost", "seen", "end_round"):
+    for method in ("record_dispatch", "record_result", "record_loss", "record_status", "end_round"):
         setattr(TaskMetrics, method, _nothing)
     Histogram.observe = _nothing  # type: ignore[method-assign]
     RequestCounters.count = _nothing  # type: ignore[method-assign]

@@ -21,7 +21,7 @@ _BINARY: Final = b"age-encryption.org/"
 _ARMOR: Final = b"-----BEGIN AGE ENCRYPTED FILE-----"
 _ARMOR_END: Final = b"-----END AGE ENCRYPTED FILE-----"
 _BOM: Final = b"\xef\xbb\xbf"
-_AGE_SECRET_PREFIX: Final = "AGE-SECRET-KEY-"
+_AGE_IDENTITY_PREFIX: Final = "AGE-SECRET-KEY-"
 _PUBLIC_KEY_HINT: Final = "a public key is `age1…` as `age-keygen` prints it, `ssh-ed25519 …` or `ssh-rsa …`"
 
 
@@ -94,7 +94,7 @@ def _head_of_armored(content: bytes) -> bytes:
 def _public_keys(text: str) -> Iterator[tuple[str, str]]:
     """Yield (key, source location) for a literal key, or for each key in a file."""
     if (
-        text.strip().upper().startswith(_AGE_SECRET_PREFIX)
+        text.strip().upper().startswith(_AGE_IDENTITY_PREFIX)
         or "PRIVATE KEY" in text
         or not os.path.exists(text)
     ):
@@ -109,7 +109,7 @@ def _public_keys(text: str) -> Iterator[tuple[str, str]]:
 
 def _recipient(key: str, where: str) -> Any:
     pyrage = _pyrage("--for")
-    if _AGE_SECRET_PREFIX in key.upper() or "PRIVATE KEY" in key:
+    if _AGE_IDENTITY_PREFIX in key.upper() or "PRIVATE KEY" in key:
         problem = "this is a secret key; give its public one, which `age-keygen -y` or `ssh-keygen -y` prints"
         raise exits.Stop(f"{where}: {problem}", exits.USAGE)
     try:
@@ -124,19 +124,19 @@ def _recipient(key: str, where: str) -> Any:
 
 def _secret_keys(path: str) -> list[Any]:
     pyrage = _pyrage("--identity")
-    if _AGE_SECRET_PREFIX in path.upper() or "PRIVATE KEY" in path:
+    if _AGE_IDENTITY_PREFIX in path.upper() or "PRIVATE KEY" in path:
         raise exits.Stop("--identity takes the name of a file, and not the secret key itself", exits.USAGE)
     lines = list(_lines_of(path))
     by_age = "open the bundle with `age -d -i KEY -o OPEN.tnx FILE` first"
     try:
         if lines and "PRIVATE KEY" in lines[0][1]:
             return [pyrage.ssh.Identity.from_buffer("".join(f"{line}\n" for _, line in lines).encode())]
-        if keys := [line for _, line in lines if line.startswith(_AGE_SECRET_PREFIX)]:
+        if keys := [line for _, line in lines if line.startswith(_AGE_IDENTITY_PREFIX)]:
             return [*map(pyrage.x25519.Identity.from_str, keys)]
     except pyrage.IdentityError:
         problem = f"its key is damaged, has a passphrase or is of another kind; for these {by_age}"
         raise exits.Stop(f"--identity {path}: {problem}", exits.USAGE) from None
-    problem = f"this file has no secret key, which is `{_AGE_SECRET_PREFIX}1…` or a private key of SSH"
+    problem = f"this file has no secret key, which is `{_AGE_IDENTITY_PREFIX}1…` or a private key of SSH"
     if any(line.startswith("AGE-PLUGIN-") for _, line in lines):
         problem = f"its key needs a plugin: {by_age}"
     raise exits.Stop(f"--identity {path}: {problem}", exits.USAGE)

@@ -31,7 +31,7 @@ Stream = Literal["log", "stdout", "stderr"]
 BrokerRequestKind = Literal["connect", "secret", "token", "certificate", "client", "fared", "rows"]
 """The kinds of request that a step can send to its node's `AccessBroker`."""
 
-SECRET_NOT_READY: Final = "store_unavailable"
+SECRET_NOT_READY: Final = "store_unavailable"  # noqa: S105 - an error code
 """The error code for an urgent request whose secret the store did not provide immediately."""
 
 WAITING_FOR_HOST_SLOT: Final = "a place among the hosts of packages"

@@ -248,8 +248,8 @@ class TrustFollower:
                     )
                 bundle = decode(response, TrustBundle)
                 await self._identity_manager.change(
-                    lambda now, told=bundle: _with_keys(now, told.gossip_keys)
-                )  # type: ignore[misc]
+                    lambda now, bundle=bundle: _with_keys(now, bundle.gossip_keys)  # type: ignore[misc]
+                )
             except (ThaiyyalError, aiohttp.ClientError, OSError, ValueError) as error:
                 log.debug(
                     "a node that was asked for gossip's keys has not told them",

@@ -45,7 +45,8 @@ _TO_REVIEW: Final = (
 )
 _NEVER_RESTORED: Final = (
     InventoryItem("members", "not_restored", "members, node certificates and join tokens", note="join the nodes again"),
-    InventoryItem("workload_identity_keys", "not_restored", "signing keys of workload identities", note="new ones are created"),
+    InventoryItem("workload_identity_keys", "not_restored", "signing keys of workload identities",
+                  note="new ones are created"),
     InventoryItem("sessions", "not_restored", "console sessions", note="users log in again"),
     InventoryItem("regions", "not_restored", "region drains, the home region and drill reports"),
     InventoryItem("recordings", "not_restored", "recordings", note="`debug` shows only new executions"),

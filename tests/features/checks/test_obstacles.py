@@ -26,7 +26,7 @@ def said(
     """(code, place, text and advice), with a node n0, n1 … for each of `means`; n0 leads."""
     takers = [CandidateWorker(f"n{at}", None, {}, at) for at in range(len(means))]
     usual = {"takers": takers, "means": list(means), "leader": takers[0], "level": 6, "levels": {"n0": 6}}
-    calm = {"paused_queues": [], "secrets": {}, "sealed_by": [], "is_full": False}
+    calm = {"paused_queues": [], "secrets": {}, "encrypted_by": [], "is_full": False}
     found = ObstacleChecker(
         compile_plan(load(flow, packages={"acme==1": acme("1")})),
         ClusterReadiness(**usual | calm | more),

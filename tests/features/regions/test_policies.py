@@ -175,7 +175,7 @@ def checked(drawn: Any, *, rests: bool = False) -> ObstacleChecker:
         CandidateWorker("n0", None, {REGION: "eu-west"}, 0),
         CandidateWorker("n1", None, {REGION: "us-east"}, 0, rests),
     ]
-    calm: Any = {"paused_queues": [], "secrets": {}, "sealed_by": [], "is_full": False, "levels": {}}
+    calm: Any = {"paused_queues": [], "secrets": {}, "encrypted_by": [], "is_full": False, "levels": {}}
     situation = ClusterReadiness(
         takers=takers, means=[WorkerCapabilities()], leader=takers[0], level=19, **calm
     )

@@ -171,7 +171,8 @@ def test_a_due_time_after_a_clock_change_says_so() -> None:
         ScheduledTime("2027-03-27T08:00:00+01:00"),
         ScheduledTime("2027-03-28T08:00:00+02:00"),
         ScheduledTime("2027-03-29T08:00:00+02:00", starts_at="2027-03-29T08:02:36+02:00"),
-        ScheduledTime("2027-04-30T08:00:00+02:00", starts_at="2027-05-03T08:00:00+02:00", moved="to 2027-05-03 08:00: 1 May"),
+        ScheduledTime("2027-04-30T08:00:00+02:00", starts_at="2027-05-03T08:00:00+02:00",
+                      moved="to 2027-05-03 08:00: 1 May"),
     ]  # fmt: skip
     assert [detail for _, detail in scheduled_time_rows(dues)] == [
         "",

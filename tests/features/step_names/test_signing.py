@@ -48,7 +48,8 @@ async def leading(directory, level=7):
         door = AccessBroker(SimpleNamespace(rule_texts=lambda tenant: (RULES,)))
         door.set_linked_secrets(SimpleNamespace(stores_of=lambda tenant: {"db": "vault", "salaries": "safe"}))
         node = SimpleNamespace(
-            node_id="n1", cluster_id="cluster", data_dir=directory, coordinator=rig.engine, watch=watch, access_broker=door,
+            node_id="n1", cluster_id="cluster", data_dir=directory, coordinator=rig.engine, watch=watch,
+            access_broker=door,
             calls=MemoryCalls(links, "n1"), voters=lambda: frozenset({"n1"}), names=NameSettings(),
             full_voters=lambda: frozenset({"n1"}), witnesses=frozenset, site=NO_SITE,
             api_url=lambda: "http://n1", level=rig.engine.cluster_level, report_audit_event=told.append,

@@ -148,7 +148,7 @@ def tasks_of_an_earlier_epoch_are_taken() -> Patches:
     def take(self: WorkerAgent, message: Any) -> None:
         real(self, type(message)(message.term, self._epoch, message.tasks))
 
-    return [(WorkerAgent, "_take", take)]
+    return [(WorkerAgent, "_accept_tasks", take)]
 
 
 @mutant(first=80)
@@ -168,7 +168,7 @@ def tasks_of_a_deposed_leader_are_taken() -> Patches:
 @mutant(seeds=120, first=54)
 def a_worker_without_a_leader_goes_on_writing() -> Patches:
     """The worker's lease is not looked at."""
-    return [(WorkerAgent, "_lease_may_be_over", lambda self: setattr(self, "_lease", None))]
+    return [(WorkerAgent, "_check_lease", lambda self: setattr(self, "_lease", None))]
 
 
 @mutant(seeds=120)
@@ -210,7 +210,7 @@ def outcomes_are_taken_before_they_are_committed() -> Patches:
         self._pending_acks.setdefault(peer, []).append(message.number)
         real(self, peer, message)
 
-    return [(RemoteWorkers, "_take_outcomes", take)]
+    return [(RemoteWorkers, "_on_outcomes", take)]
 
 
 @mutant()
@@ -262,7 +262,7 @@ def reports_are_not_fenced() -> Patches:
 @mutant()
 def a_silent_step_is_taken_as_cancelled() -> Patches:
     """The bug that this simulation found: who stopped a step for its silence is forgotten with the leader."""
-    return [(ReportHandler, "_wants", lambda self, key: False)]
+    return [(ReportHandler, "_is_result_needed", lambda self, key: False)]
 
 
 # ---- dispatch
@@ -288,7 +288,7 @@ def writes_are_handed_out_before_their_grant() -> Patches:
                     )
                     worker.sink.submit([frame])
 
-    return [(Dispatcher, "_ask_for", ask_for)]
+    return [(Dispatcher, "_request_grants", ask_for)]
 
 
 @mutant(first=15)
@@ -461,7 +461,7 @@ def a_new_leader_does_not_know_what_is_due() -> Patches:
 @mutant(first=19, kind=ScheduledWorld)
 def a_start_that_is_refused_is_given_up() -> Patches:
     """Nobody tries again."""
-    return [(ScheduleService, "_try_again", lambda self, coordinator, key, error: None)]
+    return [(ScheduleService, "_retry_later", lambda self, coordinator, key, error: None)]
 
 
 # ---- replicas

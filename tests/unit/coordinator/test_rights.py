@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from itertools import product
 
 import pytest
@@ -318,9 +317,9 @@ def test_what_a_call_does_besides_needs_no_permit_and_may_meet_no_forbid(replica
 
 
 def test_an_agreement_is_asked_of_the_rule_of_this_name_as_it_is_now(replica: Replica) -> None:
-    agreement: Callable[[str], PolicyApprovalRequirement | None] = lambda rule: (
-        replica.authorizer.approval_requirement("acme", rule)
-    )  # noqa: E731
+    def agreement(rule):
+        return replica.authorizer.approval_requirement("acme", rule)
+
     assert (agreement("door"), agreement(GRANTS_RULE)) == (None, PolicyApprovalRequirement(1, "role:admin"))
     replica.put('@id("door") @agree("1 of finance") forbid (principal, action, resource);')
     assert agreement("door") == PolicyApprovalRequirement(1, "finance")

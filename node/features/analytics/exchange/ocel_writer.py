@@ -61,7 +61,8 @@ def _with_clause(selection: ExportSelection, tags: Sequence[str]) -> str:
             SELECT execution_id AS id, list_sort(list(child)) AS children
             FROM (SELECT execution_id, child FROM awaited UNION {started}) GROUP BY ALL),
         chosen AS NOT MATERIALIZED (
-            SELECT *, list_filter(map_entries(tags), lambda tag: list_contains([{sql_literals(tags)}]::VARCHAR[], tag.key))
+            SELECT *,
+              list_filter(map_entries(tags), lambda tag: list_contains([{sql_literals(tags)}]::VARCHAR[], tag.key))
                 AS its_tags
             FROM {selection.subquery(EXECUTIONS)} LEFT JOIN families USING (id))
     """  # noqa: S608
@@ -95,9 +96,9 @@ def _type(name: str, attributes: dict[str, str]) -> dict[str, Any]:
 
 def _objects(selection: ExportSelection, with_clause: str) -> Iterator[dict[str, Any]]:
     select = (
-        "SELECT id, epoch_us(accepted_at), parent, children, its_tags, "
+        "SELECT id, epoch_us(accepted_at), parent, children, its_tags, "  # noqa: S608
         f"{', '.join(_EXECUTION_ATTRIBUTES)} FROM chosen"
-    )  # noqa: S608
+    )
     for id, at, parent, children, tags, *values in selection.rows(
         f"{with_clause} {select} ORDER BY ended_at, id"
     ):

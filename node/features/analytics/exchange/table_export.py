@@ -100,8 +100,8 @@ def write_csv(selection: ExportSelection, table: TableSchema, path: Path) -> int
         nonlocal count
         yield write_table([], names, delimiter=",", header=True, guard_formulas=True)
         for batch in selection.batches(
-            f"SELECT {cells} FROM {selection.subquery(table)} chosen ORDER BY {order}"
-        ):  # noqa: S608
+            f"SELECT {cells} FROM {selection.subquery(table)} chosen ORDER BY {order}"  # noqa: S608
+        ):
             count += len(batch)
             rows = [dict(zip(names, row, strict=True)) for row in batch]
             yield write_table(rows, names, delimiter=",", header=False, guard_formulas=True)

@@ -152,9 +152,11 @@ def _load_hourly_stats(
     remaining = hours_max
     for span in spans:
         rows = tables.rows(
-            f"""SELECT workflow, step, {_HOUR}, count(*), quantile_cont({ATTEMPT_DURATION}, {list(outlier_detection.QUANTILES)}),
+            f"""SELECT workflow, step, {_HOUR}, count(*),
+              quantile_cont({ATTEMPT_DURATION}, {list(outlier_detection.QUANTILES)}),
               count_if(attempt = 1), count_if(attempt = 1 AND {HAS_FAILED})
-            FROM {scope.from_clause(span)} GROUP BY ALL HAVING count(*) >= {outlier_detection.attempts_min} LIMIT {remaining + 1}""",
+            FROM {scope.from_clause(span)} GROUP BY ALL
+            HAVING count(*) >= {outlier_detection.attempts_min} LIMIT {remaining + 1}""",
             scope.workflow,
         )
         remaining -= len(rows)
@@ -208,7 +210,8 @@ def _slowest(
     """Return the slowest executions of each episode's worst hour, by the episode's index."""
     rows = tables.rows(
         f"""SELECT place, execution_id, max(took_s) AS longest_s
-        FROM (SELECT workflow, step, {_HOUR} AS hour, execution_id, {ATTEMPT_DURATION} AS took_s, {HAS_FAILED} AS has_failed
+        FROM (SELECT workflow, step, {_HOUR} AS hour, execution_id, {ATTEMPT_DURATION} AS took_s,
+                {HAS_FAILED} AS has_failed
               FROM {scope.from_clause(hours)})
         JOIN (SELECT unnest(range({len(episodes)})) AS place, unnest($2::VARCHAR[]) AS workflow,
                 unnest($3::VARCHAR[]) AS step, unnest($4::BIGINT[]) AS hour, unnest($5::BOOLEAN[]) AS is_of_time)

@@ -131,7 +131,8 @@ def _steps(tables: AnalyticsViews, a: InsightScope, b: InsightScope) -> list[dic
     """Return the step totals by side, step and group."""
     selects = [
         f"""SELECT {side} AS side, step, hash(execution_id) % {GROUPS} AS lot, count(*) AS attempts,
-          count_if(attempt = 1) AS begun, sum({ATTEMPT_DURATION}) AS took_s, sum({ATTEMPT_DURATION} + retried_s) AS spent_s,
+          count_if(attempt = 1) AS begun, sum({ATTEMPT_DURATION}) AS took_s,
+          sum({ATTEMPT_DURATION} + retried_s) AS spent_s,
           sum(if(critical, {ATTEMPT_DURATION} + retried_s, 0)) AS critical_s
         FROM {scope.from_clause(STEPS)} GROUP BY ALL"""
         for side, scope in enumerate((a, b))

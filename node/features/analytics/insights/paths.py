@@ -176,7 +176,8 @@ def _steps(tables: AnalyticsViews, scope: InsightScope) -> list[PathStepStats]:
     found = tables.rows(
         f"""SELECT step, executions, coalesce(attempts, 0), coalesce(failures, 0), coalesce(mean_s, 0)
         FROM (SELECT step, sum(n) AS executions FROM (SELECT unnest(taken) AS step, n FROM sets) GROUP BY step)
-        LEFT JOIN (SELECT step, count(*) AS attempts, count_if({HAS_FAILED}) AS failures, avg({ATTEMPT_DURATION}) AS mean_s
+        LEFT JOIN (SELECT step, count(*) AS attempts, count_if({HAS_FAILED}) AS failures,
+            avg({ATTEMPT_DURATION}) AS mean_s
                    FROM {scope.from_clause(STEPS)} GROUP BY step) USING (step)
         ORDER BY executions DESC, step LIMIT {steps_max + 1}""",
         scope.workflow,

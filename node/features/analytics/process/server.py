@@ -187,9 +187,9 @@ def _serve_ingester(node_socket: socket.socket, messages: IO[bytes]) -> None:
         request = msgspec.msgpack.decode(message, type=IngesterRequest)
         node_socket.sendall(
             encode_frame(
-                run_to_response(lambda: ingester.run_job(request.job, request.bounds, Path(request.work)))
+                run_to_response(lambda: ingester.run_job(request.job, request.bounds, Path(request.work)))  # noqa: B023
             )
-        )  # noqa: B023
+        )
     ingester.close()
 
 

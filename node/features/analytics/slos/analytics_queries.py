@@ -73,8 +73,8 @@ class CountSloOutcomes(AnalyticsQuery[list[SloCountResult]], frozen=True, tag="C
         ]
         applied = self.applied + 1e-6  # Rows store integer microseconds.
         found = tables.rows(
-            "WITH g(place, tenant, workflow, within_s, "
-            f"{since_columns}) AS (VALUES {', '.join([row] * len(self.wanted))}) "  # noqa: S608
+            "WITH g(place, tenant, workflow, within_s, "  # noqa: S608
+            f"{since_columns}) AS (VALUES {', '.join([row] * len(self.wanted))}) "
             "SELECT place, coalesce(max(judged_at) FILTER (verdict = 'completed'), 0), "
             f"coalesce(max(judged_at) FILTER (verdict IN ('failed', 'slow')), 0), {counts} "
             f"FROM ({_OUTCOMES_SQL}) GROUP BY place",

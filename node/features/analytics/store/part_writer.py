@@ -102,8 +102,8 @@ def write_selected(
         ).fetchall()
         if count:
             files.append(
-                PartFile(table.name, count, path.stat().st_size, sha256_of(path), len(table.columns))
-            )  # type: ignore[arg-type]
+                PartFile(table.name, count, path.stat().st_size, sha256_of(path), len(table.columns))  # type: ignore[arg-type]
+            )
         else:
             path.unlink()
         if not files:

@@ -103,8 +103,8 @@ def suggest_outage_backoff(
         return None
     best, worst = _simulate(new, faults, 0), _simulate(new, faults, 1)
     saving = (
-        "SELECT id AS execution_id, "
-        f"{best.recovered * len(failed) / sum(not each.has_recovered for each in chains)} AS saved "  # noqa: S608
+        "SELECT id AS execution_id, "  # noqa: S608
+        f"{best.recovered * len(failed) / sum(not each.has_recovered for each in chains)} AS saved "
         f"FROM executions WHERE {context.executions_filter(context.versions_of(step.id))} AND status = 'failed' "
         f"AND error_step = {sql_literal(step.id)} AND id IN ({retry_chains_sql(context, step)} "
         "SELECT execution_id FROM tries WHERE outcome = 'failed')"
@@ -155,9 +155,9 @@ def suggest_longer_backoff(
     retries = fmean(len(each.retry_starts_s) for each in recovered)
     most, least = (retries - _simulate(new, faults, at).retries for at in (0, 1))
     saving = (
-        f"{retry_chains_sql(context, step)} SELECT execution_id, "
+        f"{retry_chains_sql(context, step)} SELECT execution_id, "  # noqa: S608
         f"{most} AS saved FROM tries WHERE status = 'completed'"
-    )  # noqa: S608
+    )
     if least < 0.5 or not (saved := estimate_gain(context, step.id, saving, "attempts")).is_at_least(0.02):
         return None
     took_s = fmean(each.most_s for each in faults)

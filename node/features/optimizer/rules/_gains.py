@@ -81,7 +81,8 @@ def estimate_gain(
         runs AS (
           SELECT ntile({_SPANS}) OVER (ORDER BY accepted_at, id) AS span,
             {took}::DOUBLE AS took, coalesce(saved, 0)::DOUBLE AS saved
-          FROM executions LEFT JOIN own USING (id) LEFT JOIN gains USING (id) WHERE {context.executions_filter(versions)}
+          FROM executions LEFT JOIN own USING (id) LEFT JOIN gains USING (id)
+          WHERE {context.executions_filter(versions)}
         )
         SELECT count(*), count(*) FILTER (saved > 0), sum(took), sum(saved),
           sum(took * took), sum(took * saved), sum(saved * saved)

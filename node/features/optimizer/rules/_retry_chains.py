@@ -66,7 +66,8 @@ def chains_of(context: RuleContext, step: OutlineStep, where: str = "true") -> l
           SELECT any_value(outcome) = 'completed' AS is_cured, epoch(any_value(failed_at)) AS failed,
             list(epoch(ready_at) - epoch(failed_at) ORDER BY seq)[2:] AS began_s, arg_min(retried_s, seq) AS wait_s,
             avg(ran_s) FILTER (status <> 'completed') AS ran_s
-          FROM tries WHERE {CHAIN_ENDED_SQL} GROUP BY chain HAVING bool_or({where}) AND NOT bool_or(coalesce(lost, false))
+          FROM tries WHERE {CHAIN_ENDED_SQL} GROUP BY chain
+          HAVING bool_or({where}) AND NOT bool_or(coalesce(lost, false))
           ORDER BY failed DESC LIMIT {chains_read_max}
         )
         SELECT is_cured, began_s, wait_s, ran_s, well - failed, well FROM chains

@@ -73,8 +73,8 @@ def find(context: RuleContext) -> Iterator[RuleFinding]:
         return
     spent = dict(
         context.tables.rows(
-            f"SELECT step, sum(ran_s) FROM steps WHERE {context.attempts_filter()} GROUP BY step"
-        )  # noqa: S608
+            f"SELECT step, sum(ran_s) FROM steps WHERE {context.attempts_filter()} GROUP BY step"  # noqa: S608
+        )
     )
     limits.sort(key=lambda limit: -sum(spent.get(each.id, 0.0) for each in limit.within))
     tuner = _LimitTuner(context)

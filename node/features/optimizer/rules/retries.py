@@ -197,9 +197,9 @@ FROM tries WHERE attempt > 1 AND {CHAIN_ENDED_SQL} GROUP BY 1 ORDER BY 1""")  # 
     if count_incidents(chains_of(context, step, f"attempt > {max_attempts}")) < _INCIDENTS_MIN:
         return None
     saving = (
-        "SELECT execution_id, 1 AS saved FROM steps WHERE "
+        "SELECT execution_id, 1 AS saved FROM steps WHERE "  # noqa: S608
         f"{context.step_filter(step.id)} AND attempt > {max_attempts}"
-    )  # noqa: S608
+    )
     if not (saved := estimate_gain(context, step.id, saving, "attempts")).is_at_least(_GAIN_MIN):
         return None
     others = sum(each["ended_with_another_code"] for each in result.rows if each["attempt"] == max_attempts)

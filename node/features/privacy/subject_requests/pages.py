@@ -100,7 +100,8 @@ def render_json(found: Any) -> str:
         return escape(str(found))
     if "holds" in found and _FILE.fullmatch(path := str(found.get("$file"))):
         return f'<a href="{path}">{escape(str(found.get("name") or path))}</a>'
-    return f"<dl>{''.join([f'<dt>{escape(name)}</dt><dd>{render_json(each)}</dd>' for name, each in found.items()])}</dl>"
+    items = [f"<dt>{escape(name)}</dt><dd>{render_json(each)}</dd>" for name, each in found.items()]
+    return f"<dl>{''.join(items)}</dl>"
 
 
 def _facts(summary: Mapping[str, Any]) -> dict[str, str]:

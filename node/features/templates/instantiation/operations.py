@@ -200,7 +200,7 @@ async def _run_job(
         loaded=[each["name"] for each in call.node.step_types()],
         **more,
     )
-    result = await call.node.service(TemplateService).filling.carry_out(job, who=call.caller.subject)
+    result = await call.node.service(TemplateService).filling.run_job(job, who=call.caller.subject)
     if isinstance(result, TemplateJobRejected):
         raise RequestInvalid(result.message, problems=[Problem(*each) for each in result.problems])
     assert isinstance(result, kind)

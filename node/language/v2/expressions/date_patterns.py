@@ -25,7 +25,7 @@ _DIRECTIVES = {
     "SSS": "%f", "SSSSSS": "%f", "fff": "%f", "ffffff": "%f", "tt": "%p", "a": "%p", "A": "%p",
     "XXX": "%z", "xxx": "%z", "ZZ": "%z", "Z": "%z", "X": "%z", "x": "%z", "K": "%z",
 }  # fmt: skip
-_GO_LAYOUT_DIRECTIVES = (("2006", "%Y"), ("January", "%B"), ("Jan", "%b"), ("Monday", "%A"), ("Mon", "%a"), ("01", "%m"),
+_GO_DIRECTIVES = (("2006", "%Y"), ("January", "%B"), ("Jan", "%b"), ("Monday", "%A"), ("Mon", "%a"), ("01", "%m"),
                ("02", "%d"), ("15", "%H"), ("03", "%I"), ("04", "%M"), ("05", "%S"), ("PM", "%p"))  # fmt: skip
 """The parts of Go's reference date, with their strftime directives."""
 
@@ -42,7 +42,7 @@ def pattern_problem(pattern: str) -> str | None:
 
 
 def _translate_go_layout(pattern: str) -> str:
-    for example, directive in _GO_LAYOUT_DIRECTIVES:
+    for example, directive in _GO_DIRECTIVES:
         pattern = pattern.replace(example, directive)
     return pattern
 

@@ -142,13 +142,13 @@ def _end_of(text: str, start: int) -> int:
     """Return the offset of the `}}` that closes the template at `start`, skipping nested object literals."""
     depth, hint = 0, ""
     for found in _BRACE_OR_STRING.finditer(text, start + 2):
-        token = found[0]
-        if token == "{":
+        delimiter = found[0]
+        if delimiter == "{":
             depth += 1
             hint = "; each { inside needs a } of its own"
-        elif token == "}" and depth:
+        elif delimiter == "}" and depth:
             depth -= 1
-        elif token == "}" and text.startswith("}}", found.start()):
+        elif delimiter == "}" and text.startswith("}}", found.start()):
             return found.start()
     raise ExpressionError(f"a template does not end: {{{{ without }}}}{hint}", start, text)
 

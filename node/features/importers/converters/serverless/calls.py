@@ -30,9 +30,9 @@ _ARGUMENTS: Final = {
     "openapi": ("document", "operationId", "parameters", "authentication", "output", "redirect"),
 }
 _PLACEHOLDER: Final = re.compile(r"\{([^{}]+)\}")
-_SECRET_REFERENCE: Final = r"\$secrets((?:\.[A-Za-z_]\w*){1,2})"
+_REFERENCE_PATTERN: Final = r"\$secrets((?:\.[A-Za-z_]\w*){1,2})"
 _WITH_SECRET: Final = re.compile(
-    rf'(?:"([^"\\]*)"\s*\+\s*)?{_SECRET_REFERENCE}|"([^"\\]*)\\\(\s*{_SECRET_REFERENCE}\s*\)"', re.ASCII
+    rf'(?:"([^"\\]*)"\s*\+\s*)?{_REFERENCE_PATTERN}|"([^"\\]*)\\\(\s*{_REFERENCE_PATTERN}\s*\)"', re.ASCII
 )
 _OPERATION: Final = """\
 (if type == "string" then fromjson end) as $api
@@ -95,11 +95,12 @@ class _RequestFields:
         found = _WITH_SECRET.fullmatch(expression)
         if found is None:
             return f"{{{{ {self.expression(expression)} }}}}"
-        return f"{escape_templates(found[1] or found[3] or '')}{{{{ {self.expression(f'$secrets{found[2] or found[4]}')} }}}}"
+        secret = self.expression(f"$secrets{found[2] or found[4]}")
+        return f"{escape_templates(found[1] or found[3] or '')}{{{{ {secret} }}}}"
 
     def expression(self, expression: str) -> str:
         """Register a jq expression, and return the native expression for its result."""
-        if found := re.fullmatch(_SECRET_REFERENCE, expression):
+        if found := re.fullmatch(_REFERENCE_PATTERN, expression):
             return self.secret(found[1], f"`$secrets{found[1]}` of the file.")
         self._expressions.append(expression)
         return f"node.{self._step}[{len(self._expressions) - 1}]"
